@@ -28,7 +28,7 @@ impl Cluster {
     /// Splits the running nodes into those that have the latest configuration among them, and the rest.
     pub fn by_knowledge(&self) -> (Vec<usize>, Vec<usize>) {
         let known = |node: &usize| {
-            let configuration = self.engine(*node).and_then(|engine| engine.configuration());
+            let configuration = self.configuration_at(*node);
             (configuration.map(|configuration| configuration.epoch()), *node)
         };
         let known: Vec<_> = self.running().iter().map(known).collect();
@@ -40,9 +40,14 @@ impl Cluster {
 
     /// Returns whether the configuration of any running node lists `node`.
     pub(crate) fn is_listed(&self, node: usize) -> bool {
-        let listed = node_name(node);
-        let mut known = self.running().into_iter().filter_map(|other| self.engine(other)?.configuration());
-        known.any(|known| known.members().iter().any(|member| member.node.as_str() == listed))
+        self.running().into_iter().any(|other| self.lists(other, node))
+    }
+
+    /// Returns whether the configuration of `node` lists `member`.
+    pub(crate) fn lists(&self, node: usize, member: usize) -> bool {
+        let name = node_name(member);
+        let known = self.configuration_at(node);
+        known.is_some_and(|known| known.members().iter().any(|one| one.node.as_str() == name))
     }
 
     /// Returns the epoch (number and generation) of the latest observed configuration.

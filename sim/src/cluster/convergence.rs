@@ -54,10 +54,7 @@ impl Cluster {
                 Some(format!("{} at {} is {entry:?}", show(key), holder.watch.label()))
             })
         };
-        self.wait_until(SWEEP_BOUND, || unswept().is_none()).await;
-        if let Some(detail) = unswept() {
-            self.violation("spent shares are dropped", format!("{detail:.2000}"));
-        }
+        self.expect_within("spent shares are dropped", SWEEP_BOUND, unswept).await;
     }
 
     /// Waits for `time` and checks that evicting nodes do no work meanwhile. Call it only after convergence,

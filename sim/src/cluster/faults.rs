@@ -40,6 +40,14 @@ impl Cluster {
         self.world().network().set_link_faults(self.address(from), self.address(to), faults);
     }
 
+    /// Sets the faults of the links in both directions between a node and the `others`.
+    pub(crate) fn slow_down_both_ways(&self, node: usize, others: &[usize], faults: Option<LinkFaults>) {
+        for &other in others {
+            self.slow_down(node, other, faults);
+            self.slow_down(other, node, faults);
+        }
+    }
+
     /// Partitions `left` from `right` in the direction given by `cut`. Nodes in neither group stay connected
     /// to both.
     pub fn cut(&self, cut: Cut, left: &[usize], right: &[usize]) {

@@ -94,7 +94,7 @@ impl Cluster {
         }
     }
 
-    pub(super) async fn expect_within(
+    pub(crate) async fn expect_within(
         &self,
         rule: &'static str,
         bound: Duration,
@@ -107,7 +107,7 @@ impl Cluster {
         }
     }
 
-    fn configuration_at(&self, node: usize) -> Option<Configuration> {
+    pub(crate) fn configuration_at(&self, node: usize) -> Option<Configuration> {
         self.engine(node)?.configuration()
     }
 
@@ -164,7 +164,7 @@ impl Cluster {
             .running_beside(node)
             .any(|other| self.engine(other).is_some_and(|engine| has_joined(&engine.check_ready())));
         let is_covered = matches!(ready, Err(NotReady::MembersDown { .. }))
-            && (has_joined_peer || !self.reaches_any_member(node));
+            && (has_joined_peer || !self.running_beside(node).any(|other| self.lists(node, other)));
         // A majority of an outdated configuration may be connected, and still be unable to choose a primary.
         let lacks_primary = needs_majority && matches!(ready, Err(NotReady::NoPrimary { .. }));
         let is_well = (has_joined(&ready) || lacks_primary || is_covered)
@@ -184,12 +184,6 @@ impl Cluster {
     /// Returns the running nodes on a node's side of the partition, including that node.
     fn running_beside(&self, node: usize) -> impl Iterator<Item = usize> {
         self.running().into_iter().filter(move |other| self.side(*other) == self.side(node))
-    }
-
-    fn reaches_any_member(&self, node: usize) -> bool {
-        let Some(known) = self.configuration_at(node) else { return false };
-        self.running_beside(node)
-            .any(|other| known.members().iter().any(|member| member.node.as_str() == node_name(other)))
     }
 
     fn suspension_among(&self, group: &[usize]) -> Option<String> {

@@ -262,11 +262,9 @@ impl Cluster {
                     found.push(format!("{name} has {held:?} for {peers} peers"));
                 }
             });
-            found
+            (!found.is_empty()).then(|| found.join("; "))
         };
-        if self.wait_until(RELEASE_BOUND, || surplus().is_empty()).await.is_none() {
-            self.violation("a departed peer leaves nothing behind", surplus().join("; "));
-        }
+        self.expect_within("a departed peer leaves nothing behind", RELEASE_BOUND, surplus).await;
     }
 
     /// Crashes all nodes and checks that none of their tasks survives.

@@ -171,7 +171,7 @@ impl Cluster {
             members[node].running.as_ref().map(|running| running.watch.label().to_owned())
         };
         let incarnation = running_as();
-        let is_serving = || self.engine(node).is_some_and(|engine| engine.is_serving());
+        let is_serving = || self.is_serving(node);
         let is_gone = || running_as() != incarnation;
         if self.wait_until(bound, || is_gone() || is_serving()).await.is_some() {
             return !is_gone() && is_serving();

@@ -42,18 +42,12 @@ impl Cluster {
     /// Breaks the links between a worker and these servers, independently of any partition.
     pub(crate) fn break_links(&self, worker: usize, servers: &[usize]) {
         let broken = LinkFaults { loss_share: 1.0, ..LinkFaults::NONE };
-        for &server in servers {
-            self.slow_down(worker, server, Some(broken));
-            self.slow_down(server, worker, Some(broken));
-        }
+        self.slow_down_both_ways(worker, servers, Some(broken));
     }
 
     /// Restores the links between a worker and all servers.
     pub(crate) fn restore_links(&self, worker: usize) {
-        for server in 0..self.len() {
-            self.slow_down(worker, server, None);
-            self.slow_down(server, worker, None);
-        }
+        self.slow_down_both_ways(worker, &Vec::from_iter(0..self.len()), None);
     }
 
     /// Waits until the running workers are ready. Call it on a healthy cluster.

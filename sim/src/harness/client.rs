@@ -1,20 +1,14 @@
 //! Redis connections that select a route with `RUMOUR.ROUTE`, and whose commands have a timeout.
 
-use std::time::Duration;
-
-use futures_util::future::join_all;
-use rumour::Consistency;
-use tokio::time::timeout;
-
-use super::resp::{Connection, Failed, Reply};
-use crate::cluster::{Cluster, node_name};
+use super::prelude::*;
 use crate::process::SimProcess;
 
 /// Maximum time for any reply, and maximum time without a successful command in a partition.
 pub(crate) const REPLY_BOUND: Duration = Duration::from_secs(15);
 
+/// A Redis client of one node.
 pub(crate) struct Client {
-    client: Connection,
+    connection: Connection,
     /// The node's process. The connection waits while it is paused, and closes when it crashes.
     process: SimProcess,
 }
@@ -23,7 +17,7 @@ impl Client {
     /// Opens a connection without selecting a route. Returns `None` if the node is down.
     pub(crate) fn open(cluster: &Cluster, node: usize, level: Consistency) -> Option<Self> {
         Some(Self {
-            client: Connection::connect(&cluster.engine(node)?, level),
+            connection: Connection::connect(&cluster.engine(node)?, level),
             process: cluster.process(node)?,
         })
     }
@@ -46,45 +40,70 @@ impl Client {
 
     /// Sends a command. A timeout returns [`Failed::Other`], after which the caller must drop the client.
     pub(crate) async fn call(&mut self, command: &[&str]) -> Result<Reply, Failed> {
-        let reply = timeout(REPLY_BOUND, self.process.serve(self.client.call(command))).await;
+        let reply = timeout(REPLY_BOUND, self.process.serve(self.connection.call(command))).await;
         let late = |_| Failed::Other(format!("no reply to {command:?} within {REPLY_BOUND:?}"));
         reply.map_err(late)?.ok_or(Failed::Closed)?
     }
 
+    /// Like [`call`](Self::call), for a command whose words are separated by spaces.
+    pub(crate) async fn run(&mut self, command: &str) -> Result<Reply, Failed> {
+        self.call(&words(command)).await
+    }
+
     /// Like [`call`](Self::call), for several commands at once. Fails with the first error.
-    pub(crate) async fn pipeline(&mut self, commands: &[&[&str]]) -> Result<Vec<Reply>, Failed> {
+    pub(crate) async fn pipeline<W: AsRef<[u8]>>(
+        &mut self,
+        commands: &[impl AsRef<[W]>],
+    ) -> Result<Vec<Reply>, Failed> {
         let replies = timeout(REPLY_BOUND, self.send(commands)).await;
         let late = |_| Failed::Other(format!("no reply to a pipeline within {REPLY_BOUND:?}"));
         replies.map_err(late)?.into_iter().collect()
     }
 
-    /// Sends the commands at once, and returns the outcome of each. Has no timeout.
-    pub(crate) async fn send(&mut self, commands: &[&[&str]]) -> Vec<Result<Reply, Failed>> {
-        let replies = self.process.serve(self.client.pipeline(commands)).await;
-        replies.unwrap_or_else(|| commands.iter().map(|_| Err(Failed::Closed)).collect())
+    /// Sends the commands at once, and returns the outcome of each. It has no timeout, and uses the level that an
+    /// earlier [`call`](Self::call) has selected.
+    pub(crate) async fn send<W: AsRef<[u8]>>(
+        &mut self,
+        commands: &[impl AsRef<[W]>],
+    ) -> Vec<Result<Reply, Failed>> {
+        let requests = Vec::from_iter(commands.iter().flat_map(|command| encode_command(command.as_ref())));
+        // Without input, every reply is `Failed::Closed`.
+        let mut input =
+            self.process.serve(self.connection.local.exchange(&requests)).await.unwrap_or_default();
+        commands.iter().map(|_| parse_reply(&mut input)).collect()
     }
 
     /// Sends a blocking command, and disconnects once a future of `has_left` completes. Returns `None` if the node
     /// noticed that before it replied.
     pub(crate) async fn call_until<F: Future<Output = ()>>(
-        self,
-        command: &[&str],
+        &mut self,
+        command: &[impl AsRef<[u8]>],
         has_left: impl Fn() -> F,
     ) -> Result<Option<Reply>, Failed> {
-        self.process.serve(self.client.call_until(command, has_left)).await.ok_or(Failed::Closed)?
+        let request = encode_command(command);
+        let reply = self.process.serve(self.connection.local.exchange_until(&request, has_left)).await;
+        reply.ok_or(Failed::Closed)?.map(|mut reply| parse_reply(&mut reply)).transpose()
     }
 
     /// Waits for messages on the subscribed channels. Returns `None` once the node has closed the connection.
     pub(crate) async fn messages(&mut self) -> Result<Option<Vec<String>>, Failed> {
-        let payload = |push: Reply| {
-            let payload = push.items()?.pop().map(Reply::value).transpose()?.flatten();
-            Ok(String::from_utf8_lossy(&payload.unwrap_or_default()).into_owned())
+        let Some(mut input) = self.process.serve(self.connection.local.pushes()).await.flatten() else {
+            return Ok(None);
         };
-        let pushes = self.process.serve(self.client.pushes()).await.unwrap_or(Ok(None))?;
-        pushes.map(|pushes| pushes.into_iter().map(payload).collect()).transpose()
+        let mut messages = Vec::new();
+        while !input.is_empty() {
+            messages.push(parse_reply(&mut input)?.last_text()?);
+        }
+        Ok(Some(messages))
     }
 }
 
+/// Splits a command at its spaces.
+pub(crate) fn words(command: &str) -> Vec<&str> {
+    command.split(' ').collect()
+}
+
+/// Sends one command through a new connection.
 pub(crate) async fn call_once(
     cluster: &Cluster,
     node: usize,

@@ -3,6 +3,9 @@
 use super::prelude::*;
 use crate::workload::Tally;
 
+/// Maximum time until the nodes agree once all faults are healed, unless a scenario has a bound of its own.
+pub(crate) const CONVERGENCE_BOUND: Duration = Duration::from_secs(90);
+
 /// Maximum time for a write to reach every node of a healthy cluster. It is far shorter than the sync
 /// interval.
 const REPLICATION_BOUND: Duration = Duration::from_secs(1);
@@ -20,27 +23,21 @@ const MOVE_BOUND: Duration = Duration::from_secs(60);
 pub(crate) async fn heal_and_check(
     cluster: &Cluster,
     workload: Workload,
-    settings: WorkloadSettings,
     clock_error_max: Duration,
 ) -> Figures {
-    let healed = heal(cluster, workload, settings, clock_error_max).await;
-    end(cluster, healed).await
+    heal(cluster, workload, clock_error_max).await.end(cluster).await
 }
 
 /// The result of [`heal`].
 pub(crate) struct Healed {
-    tally: Tally,
+    pub(crate) tally: Tally,
     pub(crate) converged: Option<Duration>,
 }
 
 /// Runs the second phase, but leaves the nodes running.
-pub(crate) async fn heal(
-    cluster: &Cluster,
-    workload: Workload,
-    settings: WorkloadSettings,
-    clock_error_max: Duration,
-) -> Healed {
+pub(crate) async fn heal(cluster: &Cluster, workload: Workload, clock_error_max: Duration) -> Healed {
     let round = cluster.tuning().sync_interval;
+    let ttl_max = workload.ttl_max();
     let tally = workload.stop().await;
     cluster.inspect();
     cluster.heal();
@@ -50,7 +47,6 @@ pub(crate) async fn heal(
     if converged.is_some() {
         cluster.check_outcome();
         // Wait until every expiry has taken effect everywhere and the nodes have synced once more.
-        let ttl_max = Duration::from_millis(settings.ttl_ms_max);
         pass(cluster, ttl_max + clock_error_max + round * 2).await;
         // A node that returns to its slots late may still be transferring entries.
         cluster.converge(bound).await;
@@ -63,35 +59,62 @@ pub(crate) async fn heal(
     Healed { tally, converged }
 }
 
-/// Stops all nodes and returns the measurements.
-pub(crate) async fn end(cluster: &Cluster, healed: Healed) -> Figures {
-    let figures = measure(cluster, &healed);
+/// Stops all nodes, and returns what they have counted. The caller adds what its own clients have counted.
+pub(crate) async fn end(cluster: &Cluster) -> Figures {
+    let figures = node_figures(cluster);
     cluster.end().await;
     Figures { removed: cluster.removals(), ..figures }
 }
 
-/// Returns the measurements of the running nodes.
-pub(crate) fn measure(cluster: &Cluster, healed: &Healed) -> Figures {
-    let Healed { tally, converged } = *healed;
+/// Returns what the running nodes have counted.
+fn node_figures(cluster: &Cluster) -> Figures {
+    let invalidated = cluster.ledger().lock().invalidated() as u64;
     Figures {
-        acked_writes: tally.acked_writes,
-        contributions: tally.contributions,
         collected_again: cluster.collected_again(),
         expired: cluster.expired(),
-        acked_writes_during_cut: tally.acked_writes_by_side.iter().sum(),
-        acked_writes_by_side: tally.acked_writes_by_side,
-        refused_writes: tally.refused,
-        refused_for_clock: tally.refused_for_clock,
-        reads: tally.reads,
         conflicts: cluster.conflicts(),
         refused_future: cluster.refused_future(),
         lost_from_memory: cluster.lost_entries(),
+        evicted: cluster.evicted(),
+        invalidated,
         parts_received: cluster.parts_received(),
         entries_handed: cluster.entries_handed(),
         overtaken: cluster.overtaken(),
         configurations: cluster.configurations(),
         recoveries: cluster.latest_epoch().map_or(0, |latest| latest.generation),
-        converged_after_s: converged.map(|took| took.as_secs_f64()),
         ..Figures::default()
     }
+}
+
+impl Healed {
+    /// Returns what the workload and the running nodes have counted.
+    pub(crate) fn measure(&self, cluster: &Cluster) -> Figures {
+        self.add_to(&node_figures(cluster))
+    }
+
+    /// Stops all nodes, and returns what they and the workload have counted.
+    pub(crate) async fn end(self, cluster: &Cluster) -> Figures {
+        self.add_to(&end(cluster).await)
+    }
+
+    fn add_to(&self, figures: &Figures) -> Figures {
+        let Self { tally, converged } = *self;
+        Figures {
+            acked_writes: tally.acked_writes,
+            contributions: tally.contributions,
+            acked_writes_during_cut: tally.acked_writes_by_side.iter().sum(),
+            acked_writes_by_side: tally.acked_writes_by_side,
+            refused_writes: tally.refused,
+            refused_for_clock: tally.refused_for_clock,
+            reads: tally.reads,
+            converged_after_s: converged.map(|took| took.as_secs_f64()),
+            ..*figures
+        }
+    }
+}
+
+/// Waits for the nodes to converge, and stops them.
+pub(crate) async fn converge_and_end(cluster: &Cluster) -> Figures {
+    let converged = cluster.converge(CONVERGENCE_BOUND).await;
+    Figures { converged_after_s: converged.map(|took| took.as_secs_f64()), ..end(cluster).await }
 }

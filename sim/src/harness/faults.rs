@@ -5,11 +5,87 @@ use super::prelude::*;
 /// Time until nodes expect a peer's messages at the normal rate again after its link was slow.
 pub(crate) const SLOW_LINK_FORGOTTEN: Duration = Duration::from_secs(20);
 
-/// Crashes a node, and starts it again after `away`.
-pub(crate) async fn crash_for(cluster: &Cluster, node: usize, away: Duration) {
-    cluster.crash(node);
-    sleep(away).await;
-    start(cluster, node).await;
+/// A fault of some nodes or links, which can be undone.
+#[derive(Debug, Clone)]
+pub(crate) enum Fault {
+    Crash(usize),
+    /// A graceful stop. Entries that the node fails to hand over may be lost. The ledger allows for that.
+    Stop(usize),
+    /// Like `Stop`, but the node also leaves the cluster.
+    Leave(usize),
+    Pause(usize),
+    Stall(usize),
+    /// A partition between one node and all others.
+    Isolation(usize),
+    Partition(Cut, Vec<usize>, Vec<usize>),
+    SlowLink {
+        from: usize,
+        to: usize,
+        faults: LinkFaults,
+    },
+    WorkerLinks {
+        worker: usize,
+        servers: Vec<usize>,
+    },
+}
+
+impl Fault {
+    pub(crate) async fn inject(&self, cluster: &Cluster) {
+        match *self {
+            Self::Crash(node) => cluster.crash(node),
+            // The boxes keep these large futures out of every scenario's own future.
+            Self::Stop(node) => drop(Box::pin(cluster.stop(node)).await),
+            Self::Leave(node) => drop(Box::pin(cluster.leave(node)).await),
+            Self::Pause(node) => cluster.pause(node),
+            Self::Stall(node) => cluster.stall(node),
+            Self::Isolation(node) => cluster.isolate(node),
+            Self::Partition(cut, ref left, ref right) => cluster.cut(cut, left, right),
+            Self::SlowLink { from, to, faults } => cluster.slow_down(from, to, Some(faults)),
+            Self::WorkerLinks { worker, ref servers } => cluster.break_links(worker, servers),
+        }
+    }
+
+    /// Ends the fault. A node that is down starts again, and the end of a partition also ends all others.
+    pub(crate) async fn undo(&self, cluster: &Cluster) {
+        match *self {
+            Self::Crash(node) | Self::Stop(node) | Self::Leave(node) => Box::pin(start(cluster, node)).await,
+            Self::Pause(node) | Self::Stall(node) => cluster.resume(node),
+            Self::Isolation(_) | Self::Partition(..) => cluster.join_sides(),
+            Self::SlowLink { from, to, .. } => cluster.slow_down(from, to, None),
+            Self::WorkerLinks { worker, .. } => cluster.restore_links(worker),
+        }
+    }
+
+    /// Injects the fault, runs `work`, and undoes the fault.
+    pub(crate) async fn during(self, cluster: &Cluster, work: impl Future<Output = ()>) {
+        self.inject(cluster).await;
+        work.await;
+        self.undo(cluster).await;
+    }
+
+    /// Injects the fault for `time`, without inspecting the nodes meanwhile.
+    pub(crate) async fn lasting(self, cluster: &Cluster, time: Duration) {
+        self.during(cluster, async { sleep(time).await }).await;
+    }
+
+    /// Injects the fault and undoes it at once, which restarts a node.
+    pub(crate) async fn briefly(self, cluster: &Cluster) {
+        self.during(cluster, async {}).await;
+    }
+}
+
+/// Crashes a random node for up to 15 s, and waits until it serves again.
+pub(crate) async fn crash_one(cluster: &Cluster, rng: &mut SmallRng) {
+    let Some(&node) = cluster.running().choose(rng) else { return };
+    Fault::Crash(node).lasting(cluster, rng.millis(0..15_000)).await;
+    cluster.wait_until_serving(node).await;
+}
+
+/// Returns all nodes in a random order.
+pub(crate) fn shuffled_nodes(cluster: &Cluster, rng: &mut SmallRng) -> Vec<usize> {
+    let mut nodes = Vec::from_iter(0..cluster.len());
+    nodes.shuffle(rng);
+    nodes
 }
 
 /// Crashes random nodes at random times, and restarts each under the same name, immediately or after a while.
@@ -20,7 +96,7 @@ pub(crate) async fn crash_and_restart(cluster: &Cluster, rng: &mut SmallRng, rea
     cluster.world().parameter("crashes", crashes);
     let mut restarts = Vec::new();
     for _ in 0..crashes {
-        pass(cluster, Duration::from_millis(rng.random_range(200..10_000))).await;
+        pass(cluster, rng.millis(200..10_000)).await;
         let running = cluster.running();
         if !is_dispensable(cluster, &running) {
             continue;
@@ -33,7 +109,7 @@ pub(crate) async fn crash_and_restart(cluster: &Cluster, rng: &mut SmallRng, rea
         restarts.push(tokio::spawn(restart(cluster.clone(), victim, away, reaches_others)));
     }
     await_tasks(restarts).await;
-    pass(cluster, Duration::from_millis(rng.random_range(0..5_000))).await;
+    pass(cluster, rng.millis(0..5_000)).await;
 }
 
 /// Returns whether another running node can crash while every key keeps an owner that holds it. Data that no
@@ -42,9 +118,7 @@ fn is_dispensable(cluster: &Cluster, running: &[usize]) -> bool {
     if cluster.owners() == cluster.len() {
         return running.len() > 1;
     }
-    let is_filled =
-        |node: &&usize| cluster.engine(**node).is_some_and(|engine| engine.check_caught_up().is_ok());
-    cluster.len() - running.iter().filter(is_filled).count() + 1 < cluster.owners()
+    cluster.len() - running.iter().filter(|node| cluster.is_caught_up(**node)).count() + 1 < cluster.owners()
 }
 
 async fn restart(cluster: Cluster, node: usize, away: Duration, reaches_others: bool) {
@@ -58,14 +132,13 @@ async fn restart(cluster: Cluster, node: usize, away: Duration, reaches_others: 
 
 /// Partitions the nodes at random, one way or both ways, and reconnects them after at most `longest`.
 pub(crate) async fn cut_for_a_while(cluster: &Cluster, rng: &mut SmallRng, longest: Duration) {
-    let mut shuffled: Vec<_> = (0..cluster.len()).collect();
-    shuffled.shuffle(rng);
+    let shuffled = shuffled_nodes(cluster, rng);
     let (left, right) = shuffled.split_at((shuffled.len() * 2 / 5).max(1));
     // Sometimes one node of the larger side stays connected to both sides.
     let bridge = right.len() > 1 && rng.random_ratio(1, 6);
     let cut = if rng.random_ratio(1, 5) { Cut::OneWay } else { Cut::BothWays };
     cluster.cut(cut, left, &right[usize::from(bridge)..]);
-    let lasting = Duration::from_secs(1).max(longest.mul_f64(rng.random_range(0.0..1.0)));
+    let lasting = SECOND.max(longest.mul_f64(rng.random_range(0.0..1.0)));
     pass(cluster, lasting).await;
     cluster.join_sides();
 }

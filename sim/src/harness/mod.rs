@@ -2,7 +2,8 @@
 //!
 //! - [`setup`]: draws a cluster from the seed, and starts its nodes
 //! - [`client`]: the Redis client, which speaks the protocol in [`resp`]
-//! - [`faults`]: crashes, partitions and the other faults
+//! - [`history`]: the record of the clients' calls
+//! - [`faults`]: crashes, partitions and the other faults, and how each is undone
 //! - [`waits`]: waits for conditions, and reports violations
 //! - [`ending`]: heals the cluster, and checks that it converges
 //!
@@ -14,6 +15,7 @@
 mod client;
 mod ending;
 mod faults;
+mod history;
 pub(crate) mod prelude;
 mod resp;
 mod setup;
@@ -22,6 +24,7 @@ mod waits;
 pub(crate) use client::*;
 pub(crate) use ending::*;
 pub(crate) use faults::*;
+pub(crate) use history::*;
 pub(crate) use resp::*;
 pub(crate) use setup::*;
 pub(crate) use waits::*;

@@ -1,21 +1,21 @@
 //! A minimal RESP2 client on an in-memory connection. It shares no code with the node's side of the protocol.
 
-use bytes::{Buf, Bytes};
-use rumour::internals::{Engine, LocalConnection, LocalServer};
-use rumour::{CacheError, Consistency};
+use super::prelude::*;
+use bytes::Buf;
+use rumour::internals::{LocalConnection, LocalServer};
 
 /// Parts of the errors with which a node refuses a command that may succeed later.
 const UNAVAILABLE: [&str; 6] =
     ["NOQUORUM", "CLOCKSKEW", "TRYAGAIN", "LOADING", "shutting down", "too many prefix"];
 
 pub(crate) struct Connection {
-    connection: LocalConnection,
+    pub(super) local: LocalConnection,
     /// The level to select before the first command.
     level: Option<Consistency>,
 }
 
 /// A reply that is not an error.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Reply {
     Status,
     Integer(i64),
@@ -57,7 +57,7 @@ impl From<CacheError> for Failed {
 
 impl Connection {
     pub(crate) fn connect(engine: &Engine, level: Consistency) -> Self {
-        Self { connection: LocalServer::new(engine.clone()).connect(), level: Some(level) }
+        Self { local: LocalServer::new(engine.clone()).connect(), level: Some(level) }
     }
 
     pub(crate) async fn call(&mut self, command: &[&str]) -> Result<Reply, Failed> {
@@ -69,39 +69,9 @@ impl Connection {
         self.exchange(command).await
     }
 
-    /// Sends the commands at once, at the level that an earlier [`call`](Self::call) has selected.
-    pub(crate) async fn pipeline(&mut self, commands: &[&[&str]]) -> Vec<Result<Reply, Failed>> {
-        let requests = Vec::from_iter(commands.iter().copied().flat_map(encode_command));
-        let mut replies = self.connection.exchange(&requests).await;
-        commands.iter().map(|_| parse_reply(&mut replies)).collect()
-    }
-
-    /// Waits for pushed replies. Returns `None` once the node has closed the connection.
-    pub(crate) async fn pushes(&mut self) -> Result<Option<Vec<Reply>>, Failed> {
-        let Some(mut input) = self.connection.pushes().await else { return Ok(None) };
-        std::iter::from_fn(|| input.has_remaining().then(|| parse_reply(&mut input)))
-            .collect::<Result<_, _>>()
-            .map(Some)
-    }
-
-    /// Sends a command as a client that may disconnect. Returns `None` if the node noticed that before it replied.
-    pub(crate) async fn call_until<F: Future<Output = ()>>(
-        mut self,
-        command: &[&str],
-        has_left: impl Fn() -> F,
-    ) -> Result<Option<Reply>, Failed> {
-        let reply = self.connection.exchange_until(&encode_command(command), has_left).await;
-        reply.map(|mut reply| parse_reply(&mut reply)).transpose()
-    }
-
     async fn exchange(&mut self, command: &[&str]) -> Result<Reply, Failed> {
-        parse_reply(&mut self.connection.exchange(&encode_command(command)).await)
+        parse_reply(&mut self.local.exchange(&encode_command(command)).await)
     }
-}
-
-/// Returns the size of the commands in the Redis protocol.
-pub(crate) fn request_bytes(commands: &[&[&str]]) -> usize {
-    commands.iter().map(|command| encode_command(command).len()).sum()
 }
 
 pub(crate) fn encode_command(command: &[impl AsRef<[u8]>]) -> Vec<u8> {
@@ -170,6 +140,25 @@ impl Reply {
             Self::Array(items) => Ok(items),
             other => Err(other.unexpected()),
         }
+    }
+
+    /// Returns a string. An absent one is empty.
+    pub(crate) fn text(self) -> Result<String, Failed> {
+        Ok(String::from_utf8_lossy(&self.value()?.unwrap_or_default()).into_owned())
+    }
+
+    /// Returns the text of the last item of an array, which is empty if there is none.
+    pub(crate) fn last_text(self) -> Result<String, Failed> {
+        self.items()?.pop().map_or(Ok(String::new()), Self::text)
+    }
+
+    pub(crate) fn numbers(self) -> Result<Vec<i64>, Failed> {
+        self.items()?.into_iter().map(Self::number).collect()
+    }
+
+    /// Like [`numbers`](Self::numbers), for numbers that stand for calls or elements.
+    pub(crate) fn indices(self) -> Result<Vec<usize>, Failed> {
+        Ok(self.numbers()?.into_iter().map(|number| number as usize).collect())
     }
 
     fn unexpected(&self) -> Failed {

@@ -1,7 +1,11 @@
 //! Lets time pass, waits for conditions and tasks, and reports the rules that do not hold.
 
 use super::prelude::*;
-use tokio::task::JoinHandle;
+
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
+
+/// The rule that an unexpected error of a command violates.
+pub(crate) const SERVES_CLIENTS: &str = "a healthy cluster serves its clients";
 
 /// Interval between inspections of the running nodes.
 const INSPECTION_PERIOD: Duration = Duration::from_secs(3);
@@ -14,6 +18,38 @@ pub(crate) fn require(cluster: &Cluster, holds: bool, rule: &str, detail: impl F
     if !holds {
         cluster.violation(rule, detail());
     }
+}
+
+/// Like [`require()`], with the arguments of `format!` as the detail.
+macro_rules! ensure {
+    ($cluster:expr, $holds:expr, $rule:expr, $($detail:tt)+) => {
+        $crate::harness::require($cluster, $holds, $rule, || format!($($detail)+))
+    };
+}
+pub(crate) use ensure;
+
+/// Reports a problem that a check has described as a violation of `rule`.
+pub(crate) fn require_none(cluster: &Cluster, problem: Option<String>, rule: &str) {
+    require_ok(cluster, problem.map_or(Ok(()), Err), rule);
+}
+
+/// Reports an error as a violation of `rule`.
+pub(crate) fn require_ok<T>(cluster: &Cluster, outcome: Result<T, impl ToString>, rule: &str) {
+    if let Err(error) = outcome {
+        cluster.violation(rule, error.to_string());
+    }
+}
+
+/// Checks `holds` at every `interval` until it is true or `bound` has passed. Returns whether it is true.
+pub(crate) async fn poll_until(bound: Duration, interval: Duration, holds: impl Fn() -> bool) -> bool {
+    let deadline = Instant::now() + bound;
+    while !holds() {
+        if Instant::now() >= deadline {
+            return false;
+        }
+        sleep(interval).await;
+    }
+    true
 }
 
 /// Waits for `time`, and inspects the nodes periodically meanwhile.
@@ -53,6 +89,13 @@ pub(crate) async fn await_tasks<T>(tasks: impl IntoIterator<Item = JoinHandle<T>
     }
 }
 
+/// Aborts the tasks, and waits until they have ended.
+pub(crate) async fn abort_tasks(tasks: impl IntoIterator<Item = JoinHandle<()>>) {
+    let tasks = Vec::from_iter(tasks);
+    tasks.iter().for_each(JoinHandle::abort);
+    await_tasks(tasks).await;
+}
+
 /// Waits until each of these nodes is running, is a member and has caught up, so that it counts towards
 /// quorums. Returns whether that happened in time.
 pub(crate) async fn all_count(cluster: &Cluster, nodes: &[usize]) -> bool {
@@ -74,31 +117,22 @@ pub(crate) async fn all_resumed(cluster: &Cluster, nodes: &[usize]) -> bool {
 }
 
 async fn await_members(cluster: &Cluster, nodes: &[usize], test: impl Fn(&Engine) -> bool) -> bool {
-    let deadline = Instant::now() + READY_BOUND;
     let counts = |node: &usize| cluster.engine(*node).is_some_and(|engine| test(&engine));
-    while !nodes.iter().all(counts) {
-        if Instant::now() >= deadline {
-            let stand = |node: &usize| match cluster.engine(*node) {
-                Some(engine) => {
-                    let (epoch, ready) =
-                        (engine.configuration().map(|known| known.epoch()), engine.check_caught_up());
-                    format!("{} knows {epoch:?}: {ready:?}", node_name(*node))
-                }
-                None => format!("{} is not running", node_name(*node)),
-            };
-            let stand = nodes.iter().map(stand).collect::<Vec<_>>().join(", ");
-            let detail = format!("not within {READY_BOUND:?}: {stand}");
-            cluster.violation("all members count towards quorums", detail);
-            return false;
+    let do_all_count = poll_until(READY_BOUND, SECOND / 10, || nodes.iter().all(counts)).await;
+    let describe = |node: &usize| match cluster.engine(*node) {
+        Some(engine) => {
+            let epoch = engine.configuration().map(|known| known.epoch());
+            format!("{} knows {epoch:?}: {:?}", node_name(*node), engine.check_caught_up())
         }
-        sleep(Duration::from_millis(100)).await;
-    }
-    true
+        None => format!("{} is not running", node_name(*node)),
+    };
+    require(cluster, do_all_count, "all members count towards quorums", || {
+        format!("not within {READY_BOUND:?}: {}", Vec::from_iter(nodes.iter().map(describe)).join(", "))
+    });
+    do_all_count
 }
 
 /// Returns whether some node lacks the latest configuration, or has not caught up with it yet.
 pub(crate) fn slots_move(cluster: &Cluster) -> bool {
-    let is_behind =
-        |node: &usize| cluster.engine(*node).is_some_and(|engine| engine.check_caught_up().is_err());
-    !cluster.by_knowledge().1.is_empty() || cluster.running().iter().any(is_behind)
+    !cluster.by_knowledge().1.is_empty() || cluster.engines().any(|engine| engine.check_caught_up().is_err())
 }

@@ -37,6 +37,11 @@ impl LinkFaults {
         corrupt_share: 0.0,
     };
 
+    /// Returns a link with this latency, and no other faults.
+    pub(crate) const fn latency(latency_ms: u64) -> Self {
+        Self { latency_ms, ..Self::NONE }
+    }
+
     /// Generates random faults of every kind that still let most datagrams through.
     pub fn draw(rng: &mut SmallRng) -> Self {
         // Shares are whole thousandths, so that the printed values are exact.

@@ -1,8 +1,6 @@
 //! Periodic sync finds that a large collection differs whenever a write to it is in flight. It must leave those writes
 //! to replication, and still repair the ones that replication cannot deliver.
 
-use std::convert::Infallible;
-
 use rumour_crdt::ValueType;
 
 use super::large_keys::{MEMBERS, add, key_of};
@@ -11,16 +9,13 @@ use crate::harness::prelude::*;
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "busy-keys",
     summary: "sync does not send a large collection that is being written, but still repairs it",
-    nodes_default: 3,
-    nodes_min: 3,
     evidence: &[WRITE],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(3, |world, nodes| Box::pin(script(world, nodes)))
 };
 
-const SECOND: Duration = Duration::from_secs(1);
 /// Writes follow each other faster than they arrive.
 const WRITE_INTERVAL: Duration = Duration::from_millis(25);
-const LINKS: LinkFaults = LinkFaults { latency_ms: 30, ..LinkFaults::NONE };
+const LINKS: LinkFaults = LinkFaults::latency(30);
 /// The most that all links may carry in five seconds, for each node. One copy of a key takes over 100 kB.
 const BYTES_BOUND: u64 = 300_000;
 const REPAIR_BOUND_S: u32 = 30;
@@ -29,7 +24,7 @@ const TYPES: [ValueType; 2] = [ValueType::Set, ValueType::List];
 async fn script(world: World, nodes: usize) -> Figures {
     let tuning = Tuning { sync_interval: SECOND, ..Tuning::default() };
     let cluster = Cluster::new(world, nodes, tuning, Writers::Anyone);
-    cluster.add_stores(|_, node| node);
+    cluster.stop_watching();
     start_settled(&cluster).await;
     cluster.world().network().set_faults(LINKS);
     let mut acked_writes = 0;
@@ -38,19 +33,14 @@ async fn script(world: World, nodes: usize) -> Figures {
         failed = write(&cluster, &mut acked_writes) => failed.map(drop),
         checked = check(&cluster) => checked,
     };
-    if let Err(error) = checked {
-        cluster.violation("a healthy cluster serves its clients", error.to_string());
-    }
-    cluster.end().await;
-    Figures { acked_writes, ..Figures::default() }
+    require_ok(&cluster, checked, SERVES_CLIENTS);
+    Figures { acked_writes, ..end(&cluster).await }
 }
 
 /// Returns an owner of the set. The first three differ.
 fn owner(cluster: &Cluster, rank: usize) -> Result<(usize, Cache), CacheError> {
-    let key = key_of(ValueType::Set);
-    let is_owner = |node: &usize| cluster.engine(*node).is_some_and(|engine| engine.holds(key.as_bytes()));
-    let node = (0..cluster.len()).filter(is_owner).nth(rank).ok_or(CacheError::Closed)?;
-    Ok((node, cluster.cache(node).ok_or(CacheError::Closed)?))
+    let node = *cluster.owners_of(&key_of(ValueType::Set)).get(rank).ok_or(CacheError::Closed)?;
+    Ok((node, cluster.try_cache(node)?))
 }
 
 async fn write(cluster: &Cluster, writes: &mut u64) -> Result<Infallible, CacheError> {
@@ -76,9 +66,8 @@ async fn check(cluster: &Cluster) -> Result<(), CacheError> {
     sleep(5 * SECOND).await;
     let (entries, bytes) = (spent().0 - before.0, spent().1 - before.1);
     let is_cheap = entries == 0 && bytes < BYTES_BOUND * cluster.len() as u64;
-    require(cluster, is_cheap, "sync leaves a busy key to replication", || {
-        format!("it sent {entries} entries, and the links carried {bytes} bytes")
-    });
+    let rule = "sync leaves a busy key to replication";
+    ensure!(cluster, is_cheap, rule, "it sent {entries} entries, and the links carried {bytes} bytes");
     let ((writer, writing), (reader, reading)) = (owner(cluster, 1)?, owner(cluster, 2)?);
     cluster.cut(Cut::BothWays, &[writer], &[reader]);
     writing.set_of(key_of(ValueType::Set)).insert("missed").await?;
@@ -88,9 +77,7 @@ async fn check(cluster: &Cluster) -> Result<(), CacheError> {
             return Ok(());
         }
     }
-    cluster.violation(
-        "sync repairs a busy key",
-        "a write that only the log of a broken link has did not arrive",
-    );
+    let detail = "a write that only the log of a broken link has did not arrive";
+    cluster.violation("sync repairs a busy key", detail);
     Ok(())
 }

@@ -5,19 +5,15 @@ use crate::harness::prelude::*;
 pub(super) const ROLLING: Scenario = Scenario {
     name: "rolling-restart",
     summary: "a rolling restart: each node is restarted once the previous one is ready",
-    nodes_default: 5,
-    nodes_min: 3,
     evidence: &[QUORUM_WRITE, QUORUM_READ, COMPLETE_HANDOVER],
-    script: |world, nodes| Box::pin(rolling(world, nodes)),
+    ..Scenario::on(5, |world, nodes| Box::pin(rolling(world, nodes))).down_to(3)
 };
 
 pub(super) const REPLACE: Scenario = Scenario {
     name: "replace",
     summary: "members fail permanently and nodes with new names replace them",
-    nodes_default: 6,
-    nodes_min: 4,
     evidence: &[QUORUM_WRITE, QUORUM_READ, LOST_ENTRY],
-    script: |world, nodes| Box::pin(replace(world, nodes)),
+    ..Scenario::on(6, |world, nodes| Box::pin(replace(world, nodes))).down_to(4)
 };
 
 pub(super) const FLAPPING: Scenario = Scenario {
@@ -55,16 +51,10 @@ async fn rolling(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("restarts");
     let in_good_order: bool = rng.random();
     world.parameter("in_good_order", in_good_order);
-    work_through(&world, &cluster, &all, async |cluster| {
+    work_through(&cluster, &all, async |cluster| {
         for &node in &all {
-            if in_good_order {
-                // Entries that the node fails to hand over may be lost. The ledger allows for that.
-                drop(cluster.stop(node).await);
-            } else {
-                cluster.crash(node);
-            }
-            pass(cluster, Duration::from_millis(rng.random_range(0..6_000))).await;
-            start(cluster, node).await;
+            let fault = if in_good_order { Fault::Stop(node) } else { Fault::Crash(node) };
+            fault.during(cluster, pass(cluster, rng.millis(0..6_000))).await;
             if !all_count(cluster, &[node]).await {
                 return;
             }
@@ -80,21 +70,21 @@ async fn replace(world: World, nodes: usize) -> Figures {
     let spares = rng.random_range(1..=(nodes - 1) / 2);
     let mut members: Vec<usize> = (0..nodes - spares).collect();
     let first = members.clone();
-    work_through(&world, &cluster, &first, async |cluster| {
+    work_through(&cluster, &first, async |cluster| {
         for spare in nodes - spares..nodes {
             if !all_count(cluster, &members).await {
                 return;
             }
-            pass(cluster, Duration::from_millis(rng.random_range(0..5_000))).await;
+            pass(cluster, rng.millis(0..5_000)).await;
             let Some(victim) = members.choose(&mut rng).copied() else { return };
             members.retain(|member| *member != victim);
             // Some replacements start before the node that they replace has crashed.
             if rng.random() {
                 start(cluster, spare).await;
-                pass(cluster, Duration::from_millis(rng.random_range(0..5_000))).await;
+                pass(cluster, rng.millis(0..5_000)).await;
             }
             cluster.crash(victim);
-            pass(cluster, Duration::from_millis(rng.random_range(DOWN_MS_MAX..TAKEN_OUT_MS_MAX))).await;
+            pass(cluster, rng.millis(DOWN_MS_MAX..TAKEN_OUT_MS_MAX)).await;
             // Forget the node, whether or not the others have already removed it. Otherwise it is listed as
             // down forever.
             forget(cluster, victim, &members).await;
@@ -133,9 +123,9 @@ async fn flapping(world: World, nodes: usize) -> Figures {
     restless.shuffle(&mut rng);
     restless.truncate(rng.random_range(1..=cluster.losable().max(1)));
     world.parameter("restless", &restless);
-    work_through(&world, &cluster, &all, async |cluster| {
+    work_through(&cluster, &all, async |cluster| {
         for _ in 0..rng.random_range(5..=25) {
-            pass(cluster, Duration::from_millis(rng.random_range(500..5_000))).await;
+            pass(cluster, rng.millis(500..5_000)).await;
             let Some(&node) = restless.choose(&mut rng) else { return };
             if !cluster.running().contains(&node) {
                 start(cluster, node).await;
@@ -144,9 +134,7 @@ async fn flapping(world: World, nodes: usize) -> Figures {
             match rng.random_range(0..4) {
                 0 => drop(cluster.leave(node).await),
                 1 => {
-                    cluster.isolate(node);
-                    pass(cluster, Duration::from_millis(rng.random_range(500..6_000))).await;
-                    cluster.join_sides();
+                    Fault::Isolation(node).during(cluster, pass(cluster, rng.millis(500..6_000))).await;
                 }
                 _ => cluster.crash(node),
             }
@@ -162,11 +150,11 @@ async fn asymmetric(world: World, nodes: usize) -> Figures {
     let cluster = draw_cluster(&world, nodes);
     let all: Vec<usize> = (0..nodes).collect();
     let mut rng = world.rng("cuts");
-    work_through(&world, &cluster, &all, async |cluster| {
+    work_through(&cluster, &all, async |cluster| {
         for _ in 0..rng.random_range(2..=6) {
-            pass(cluster, Duration::from_millis(rng.random_range(0..4_000))).await;
+            pass(cluster, rng.millis(0..4_000)).await;
             cut_askew(cluster, &mut rng);
-            pass(cluster, Duration::from_millis(rng.random_range(1_000..40_000))).await;
+            pass(cluster, rng.millis(1_000..40_000)).await;
             cluster.join_sides();
         }
     })
@@ -175,8 +163,7 @@ async fn asymmetric(world: World, nodes: usize) -> Figures {
 
 /// Creates a one-way partition with or without bridge nodes, or a two-way partition with bridge nodes.
 fn cut_askew(cluster: &Cluster, rng: &mut SmallRng) {
-    let mut all: Vec<usize> = (0..cluster.len()).collect();
-    all.shuffle(rng);
+    let all = shuffled_nodes(cluster, rng);
     let bridges = rng.random_range(0..=cluster.len() - 2);
     let sides = &all[bridges..];
     let (left, right) = sides.split_at(rng.random_range(1..sides.len()));
@@ -186,19 +173,14 @@ fn cut_askew(cluster: &Cluster, rng: &mut SmallRng) {
 
 /// Starts the nodes in `first` and all kinds of clients, runs `happen`, then heals the cluster and checks the
 /// outcome.
-async fn work_through(
-    world: &World,
-    cluster: &Cluster,
-    first: &[usize],
-    happen: impl AsyncFnOnce(&Cluster),
-) -> Figures {
+async fn work_through(cluster: &Cluster, first: &[usize], happen: impl AsyncFnOnce(&Cluster)) -> Figures {
     start_each(cluster, first).await;
-    draw_links(world);
-    let clients = QuorumClients::start(cluster, world.rng("clients").random_range(1..=3));
-    let (workload, settings) = draw_workload_of(cluster, |settings, _| settings.flush_permille = 0);
+    draw_links(cluster.world());
+    let clients = QuorumClients::start(cluster, cluster.world().rng("clients").random_range(1..=3));
+    let workload = draw_workload_without_flushes(cluster);
     if all_count(cluster, first).await {
         happen(cluster).await;
     }
     let quorum = clients.stop().await;
-    Figures { quorum, ..heal_and_check(cluster, workload, settings, Duration::ZERO).await }
+    Figures { quorum, ..heal_and_check(cluster, workload, Duration::ZERO).await }
 }

@@ -8,8 +8,6 @@ use crate::harness::prelude::*;
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "clock-jump",
     summary: "a minority of clocks jump by 50 ms to 2 h or drift, during writes, partitions and restarts",
-    nodes_default: 5,
-    nodes_min: 3,
     evidence: &[
         REFUSED_FOR_CLOCK,
         Evidence::new("a wrong clock reported by a peer", |report| report.figures.clock_faults_named > 0),
@@ -18,7 +16,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
         }),
         LOST_ENTRY,
     ],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(5, |world, nodes| Box::pin(script(world, nodes))).down_to(3)
 };
 
 const JUMP_MS_MIN: i64 = 50;
@@ -37,9 +35,7 @@ const LOOK_PERIOD: Duration = Duration::from_millis(100);
 async fn script(world: World, nodes: usize) -> Figures {
     let cluster = draw_cluster(&world, nodes);
     cluster.forbid_early_expiry(SURELY_WRONG_MS.unsigned_abs());
-    cluster.start_all().await;
-    draw_links(&world);
-    let (workload, settings) = draw_workload(&cluster);
+    let workload = start_under_load(&cluster).await;
     let mut rng = world.rng("clocks");
     let rounds = rng.random_range(1..=4);
     world.parameter("rounds", rounds);
@@ -48,7 +44,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let mut named = 0;
     for _ in 0..rounds {
         let mut round = Round::begin(&cluster, &mut rng).await;
-        let wrong_for = Duration::from_millis(rng.random_range(7_000..25_000));
+        let wrong_for = rng.millis(7_000..25_000);
         round.watch(wrong_for).await;
         named += round.named;
         cluster.join_sides();
@@ -57,13 +53,13 @@ async fn script(world: World, nodes: usize) -> Figures {
         let mut right = Round { wrong: nobody, ..round };
         sleep(OWN_BOUND).await;
         right.since = Instant::now();
-        right.watch(Duration::from_millis(rng.random_range(1_000..5_000))).await;
+        right.watch(rng.millis(1_000..5_000)).await;
         right.check_writes();
         // Wait until the partitioned nodes have read each other's clocks again.
         pass(&cluster, PEERS_BOUND).await;
     }
     let clock_error_max = cluster.tuning().max_clock_skew * 2;
-    let figures = heal_and_check(&cluster, workload, settings, clock_error_max).await;
+    let figures = heal_and_check(&cluster, workload, clock_error_max).await;
     Figures { clock_faults_named: named, ..figures }
 }
 
@@ -82,15 +78,14 @@ impl<'a> Round<'a> {
     /// Injects clock errors, sometimes during a partition and sometimes with a restart.
     async fn begin(cluster: &'a Cluster, rng: &mut SmallRng) -> Self {
         let nodes = cluster.len();
-        let mut shuffled: Vec<usize> = (0..nodes).collect();
-        shuffled.shuffle(rng);
+        let mut shuffled = shuffled_nodes(cluster, rng);
         let wrong = shuffled[..rng.random_range(1..=(nodes - 1) / 2)].to_vec();
         let cut = rng.random_ratio(1, 3);
         if cut {
             shuffled.shuffle(rng);
             let (left, right) = shuffled.split_at((nodes * 2 / 5).max(1));
             cluster.cut(Cut::BothWays, left, right);
-            pass(cluster, Duration::from_millis(rng.random_range(0..5_000))).await;
+            pass(cluster, rng.millis(0..5_000)).await;
         }
         let since = Instant::now();
         for &node in &wrong {
@@ -100,7 +95,7 @@ impl<'a> Round<'a> {
         if !cut && rng.random_ratio(1, 2) {
             let node = wrong[0];
             cluster.crash(node);
-            sleep(Duration::from_millis(rng.random_range(50..2_000))).await;
+            sleep(rng.millis(50..2_000)).await;
             cluster.check_start(node, cluster.start_hearing(node).await);
         }
         Self { cluster, wrong, cut, since, surely_wrong_since: vec![None; nodes], named: 0 }
@@ -222,7 +217,6 @@ fn disturb(cluster: &Cluster, node: usize, rng: &mut SmallRng) {
 fn write(cluster: &Cluster, node: usize) -> Option<Result<(), CacheError>> {
     let engine = cluster.engine(node).filter(Engine::is_serving)?;
     let key = format!("probe of {}", node_name(node));
-    let value = Bytes::from(format!("{key} at {}", cluster.clock(node).right_ms()));
-    cluster.ledger().lock().issue(key.as_bytes(), &value);
+    let value = issue(cluster, &key, format!("{key} at {}", cluster.clock(node).right_ms()));
     Some(engine.set(key.as_bytes(), value, SetOptions::default()).map(|_| ()))
 }

@@ -6,10 +6,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "costs",
     summary: "a quorum read asks only a majority until an owner is late, and writes through a node that does \
               not own a key do not make the key grow, also in a full cluster while an owner is down",
-    nodes_default: 4,
-    nodes_min: 4,
     evidence: &[WRITE],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(4, |world, nodes| Box::pin(script(world, nodes)))
 };
 
 const ROUNDS: u64 = 20;
@@ -22,22 +20,18 @@ const LIMIT: MemoryLimit = MemoryLimit { bytes: Some(200_000), policy: EvictionP
 const DISCONNECTED: Duration = Duration::from_secs(20);
 
 async fn script(world: World, nodes: usize) -> Figures {
-    let three = NonZeroU16::MIN.saturating_add(2);
-    let cluster = Cluster::new(world.with_replicas(three), nodes, Tuning::default(), Writers::Anyone);
-    (0..nodes).for_each(|node| cluster.limit_memory(node, LIMIT));
+    let cluster = Cluster::new(world.with_replicas(THREE_OWNERS), nodes, Tuning::default(), Writers::Anyone);
+    cluster.limit_all(LIMIT);
     start_settled(&cluster).await;
     sleep(cluster.tuning().sync_interval).await;
-    if let Err(error) = steps(&cluster).await {
-        cluster.violation("a healthy cluster serves its clients", error.to_string());
-    }
+    require_ok(&cluster, steps(&cluster).await, SERVES_CLIENTS);
     cluster.heal();
-    cluster.end().await;
-    Figures { acked_writes: ROUNDS, ..Figures::default() }
+    Figures { acked_writes: ROUNDS, ..end(&cluster).await }
 }
 
 async fn steps(cluster: &Cluster) -> Result<(), CacheError> {
     let writer = cluster.world().rng("writer").random_range(0..cluster.len());
-    let cache = cluster.cache(writer).ok_or(CacheError::Closed)?;
+    let cache = cluster.try_cache(writer)?;
     let foreign = |kind: &str| {
         let mut keys = (0..).map(|number| format!("+{kind}-{number}"));
         keys.find(|key| !cache.engine().holds(key.as_bytes())).unwrap_or_default()
@@ -53,15 +47,14 @@ async fn steps(cluster: &Cluster) -> Result<(), CacheError> {
     }
     let sent = cluster.recall_requests() - requests;
     // The owner that executes a read asks one other owner.
-    require(cluster, sent == ROUNDS, "a quorum read asks only a majority", || {
-        format!("{ROUNDS} reads sent {sent} requests")
-    });
+    let rule = "a quorum read asks only a majority";
+    ensure!(cluster, sent == ROUNDS, rule, "{ROUNDS} reads sent {sent} requests");
     for silent in (0..cluster.len()).filter(|node| *node != writer) {
         cluster.stall(silent);
         let began = Instant::now();
         let (total, waited) = (read().await?, began.elapsed());
         let is_right = total.is_some_and(|total| total == ROUNDS.to_string()) && waited < HEDGE_BOUND;
-        require(cluster, is_right, "one silent owner does not delay a quorum read", || format!("{waited:?}"));
+        ensure!(cluster, is_right, "one silent owner does not delay a quorum read", "{waited:?}");
         cluster.resume(silent);
         sleep(10 * SPREAD).await;
     }
@@ -97,7 +90,7 @@ async fn check_growth(
         sizes.push((bytes(counter), bytes(set), bytes(fetched)));
     }
     let rule = "writes at a non-owner leave nothing behind";
-    require(cluster, sizes[1] == sizes[sizes.len() - 1], rule, || format!("the sizes were {sizes:?}"));
+    ensure!(cluster, sizes[1] == sizes[sizes.len() - 1], rule, "the sizes were {sizes:?}");
     Ok(())
 }
 

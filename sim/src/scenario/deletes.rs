@@ -7,8 +7,6 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "deletes",
     summary: "partitions outlast tombstone retention; deleted keys stay deleted, and their tombstones are \
               eventually collected",
-    nodes_default: 5,
-    nodes_min: 2,
     evidence: &[
         COLLECTED_TOMBSTONE,
         Evidence::new("a partition that outlasts tombstone collection", |report| {
@@ -21,19 +19,10 @@ pub(super) const SCENARIO: Scenario = Scenario {
         FORCED_TOMBSTONE,
         LOST_ENTRY,
     ],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(5, |world, nodes| Box::pin(script(world, nodes))).down_to(2)
 };
 
 const ROUNDS_MAX: usize = 3;
-
-/// The additional fault that one node suffers during a partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
-#[serde(rename_all = "snake_case")]
-enum Beside {
-    Nothing,
-    Crash,
-    Stall,
-}
 
 async fn script(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("deletes");
@@ -58,19 +47,19 @@ async fn script(world: World, nodes: usize) -> Figures {
     world.parameter("rounds", rounds);
     let mut cut_s_max: f64 = 0.0;
     for _ in 0..rounds {
-        pass(&cluster, Duration::from_millis(rng.random_range(5_000..30_000))).await;
+        pass(&cluster, rng.millis(5_000..30_000)).await;
         let cut = round(&cluster, &mut rng).await;
         cut_s_max = cut_s_max.max(cut.as_secs_f64());
         if rng.random_ratio(1, 4) {
             leave_and_return(&cluster, &mut rng).await;
         }
     }
-    let healed = heal(&cluster, workload, settings, Duration::ZERO).await;
+    let healed = heal(&cluster, workload, Duration::ZERO).await;
     if healed.converged.is_some() {
         cluster.forget_the_dead(REMOVAL_BOUND).await;
         cluster.check_outcome();
     }
-    Figures { cut_s_max, ..end(&cluster, healed).await }
+    Figures { cut_s_max, ..healed.end(&cluster).await }
 }
 
 /// Partitions the nodes for a long time, and returns the duration.
@@ -84,31 +73,20 @@ async fn round(cluster: &Cluster, rng: &mut SmallRng) -> Duration {
     let (left, right) = shuffled.split_at(at);
     let cut = if rng.random_ratio(1, 6) { Cut::OneWay } else { Cut::BothWays };
     cluster.cut(cut, left, right);
-    let (before, after) = (
-        Duration::from_millis(rng.random_range(100..40_000)),
-        Duration::from_millis(rng.random_range(1_000..200_000)),
-    );
-    let beside = match rng.random_range(0..3) {
-        0 => Beside::Crash,
-        1 => Beside::Stall,
-        _ => Beside::Nothing,
-    };
+    let before = rng.millis(100..40_000);
+    let after = rng.millis(1_000..200_000);
+    // One node may suffer a second fault during the partition.
+    let second_fault = rng.random_range(0..3);
     pass(cluster, before).await;
     let node = shuffled.choose(rng).copied().unwrap_or(0);
-    match beside {
-        Beside::Nothing => pass(cluster, after).await,
-        Beside::Stall => {
-            cluster.stall(node);
-            pass(cluster, after).await;
-            cluster.resume(node);
-        }
-        Beside::Crash => {
-            cluster.crash(node);
+    match second_fault {
+        0 => {
             let away = after.mul_f64(rng.random_range(0.0..1.0));
-            pass(cluster, away).await;
-            start(cluster, node).await;
+            Fault::Crash(node).during(cluster, pass(cluster, away)).await;
             pass(cluster, after - away).await;
         }
+        1 => Fault::Stall(node).during(cluster, pass(cluster, after)).await,
+        _ => pass(cluster, after).await,
     }
     cluster.check_tombstones().await;
     cluster.join_sides();
@@ -117,11 +95,8 @@ async fn round(cluster: &Cluster, rng: &mut SmallRng) -> Duration {
 
 async fn leave_and_return(cluster: &Cluster, rng: &mut SmallRng) {
     // A restarted node that reaches no peer would write without having received any delete.
-    pass(cluster, Duration::from_millis(rng.random_range(20_000..60_000))).await;
+    pass(cluster, rng.millis(20_000..60_000)).await;
     let Some(&node) = cluster.running().choose(rng) else { return };
-    // Entries that the node fails to hand over may be lost. The ledger allows for that.
-    let _ = cluster.leave(node).await;
-    pass(cluster, Duration::from_millis(rng.random_range(0..100_000))).await;
-    start(cluster, node).await;
+    Fault::Leave(node).during(cluster, pass(cluster, rng.millis(0..100_000))).await;
     cluster.wait_until_serving(node).await;
 }

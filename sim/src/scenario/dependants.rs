@@ -3,32 +3,23 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-use rumour::Loaded;
-use tokio::task::JoinHandle;
-
-use crate::cluster::{LOADED_PREFIX, PARENT_PREFIX};
 use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "dependants",
     summary: "clients derive values from keys that change on both sides of partitions, with skewed clocks",
-    nodes_default: 7,
-    nodes_min: 3,
     evidence: &[
         Evidence::new("a value invalidated with its parent", |report| report.figures.invalidated > 0),
         Evidence::new("a derived value", |report| report.figures.loads > 0),
     ],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(7, |world, nodes| Box::pin(script(world, nodes))).down_to(3)
 };
 
 const INVALIDATES: &str = "changing a key invalidates the values derived from it";
-const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();
 const PARENTS: usize = 4;
 /// Number of derived values. Value `n` depends on parents `n` and `n + 1`.
 const MADE: usize = 8;
 const CLIENTS: usize = 6;
-/// Maximum time until no node serves a value that was derived from an outdated parent.
-const SPREAD_BOUND: Duration = Duration::from_secs(90);
 
 #[derive(Clone)]
 struct Deriver {
@@ -42,38 +33,33 @@ async fn script(world: World, nodes: usize) -> Figures {
     // In half of the runs, most nodes own neither a value nor its parents.
     let few = rng.random_ratio(1, 2);
     world.parameter("few_owners", few);
-    let world = if few { world.with_replicas(OWNERS) } else { world };
+    let world = if few { world.with_replicas(THREE_OWNERS) } else { world };
     let cluster = start_skewed(&world, nodes, &mut rng).await;
     // The start time of a load depends on what the nodes know of each other's clocks.
     sleep(Duration::from_secs(2)).await;
     let client = Deriver { cluster: cluster.clone(), ends: Arc::default(), made: Arc::default() };
     client.change_far_from_dependant().await;
     draw_links(&world);
-    let clients: Vec<JoinHandle<()>> = (0..CLIENTS)
-        .map(|number| tokio::spawn(client.clone().work(world.rng(&format!("client {number}")), number)))
-        .collect();
+    let spawn = |number| tokio::spawn(client.clone().work(world.rng(&format!("client {number}")), number));
+    let clients = Vec::from_iter((0..CLIENTS).map(spawn));
     for _ in 0..rng.random_range(1..=3) {
-        pass(&cluster, Duration::from_millis(rng.random_range(500..20_000))).await;
+        pass(&cluster, rng.millis(500..20_000)).await;
         cut_for_a_while(&cluster, &mut rng, Duration::from_secs(30)).await;
     }
-    pass(&cluster, Duration::from_millis(rng.random_range(0..5_000))).await;
+    pass(&cluster, rng.millis(0..5_000)).await;
     client.ends.store(true, Relaxed);
     await_tasks(clients).await;
     cluster.heal();
     client.check_all().await;
-    eventually(&cluster, "a derived value is kept while its parents are unchanged", SPREAD_BOUND, || {
-        client.made_again()
-    })
-    .await;
+    let rule = "a derived value is kept while its parents are unchanged";
+    eventually(&cluster, rule, CONVERGENCE_BOUND, || client.made_again()).await;
     client.make_behind_a_cut(&mut rng).await;
     // Until the change arrives, the stale value and its parent are consistent on the node that derived the
     // value.
-    cluster.converge(SPREAD_BOUND).await;
+    cluster.converge(CONVERGENCE_BOUND).await;
     client.check_all().await;
     client.change_root_of_chain(&mut rng).await;
-    let invalidated = cluster.ledger().lock().invalidated() as u64;
-    cluster.end().await;
-    Figures { loads: client.made.load(Relaxed), invalidated, ..Figures::default() }
+    Figures { loads: client.made.load(Relaxed), ..end(&cluster).await }
 }
 
 fn parent(number: usize) -> String {
@@ -92,7 +78,7 @@ fn quoted(value: Option<&Bytes>) -> String {
 impl Deriver {
     async fn work(self, mut rng: SmallRng, number: usize) {
         for count in 0.. {
-            sleep(Duration::from_millis(rng.random_range(1..400))).await;
+            sleep(rng.millis(1..400)).await;
             if self.ends.load(Relaxed) {
                 return;
             }
@@ -114,8 +100,7 @@ impl Deriver {
         for parent in &parents {
             text += &quoted(cache.get(parent.clone()).await?.as_ref());
         }
-        let value = Bytes::from(format!("{text} {}", self.made.fetch_add(1, Relaxed)));
-        self.cluster.ledger().lock().issue(made(which).as_bytes(), &value);
+        let value = issue(&self.cluster, made(which), format!("{text} {}", self.made.fetch_add(1, Relaxed)));
         Ok(Loaded::from(value).made_from(parents))
     }
 
@@ -128,15 +113,13 @@ impl Deriver {
         let [Some(cache), Some(reader)] = [node, other].map(|node| self.cluster.cache(node)) else { return };
         let (cache, reader) = (cache.with(level), reader.with(level));
         let Ok(Some(before)) = cache.get(parent(which)).await else {
-            self.cluster.ledger().lock().issue(parent(which).as_bytes(), &value);
-            let _ = cache.set(parent(which), value).await;
+            let _ = cache.set(parent(which), issue(&self.cluster, parent(which), value)).await;
             return;
         };
         let changed = if rng.random_ratio(1, 4) {
             cache.delete(parent(which)).await
         } else {
-            self.cluster.ledger().lock().issue(parent(which).as_bytes(), &value);
-            cache.set(parent(which), value).await
+            cache.set(parent(which), issue(&self.cluster, parent(which), value)).await
         };
         if changed != Ok(true) {
             return;
@@ -180,8 +163,7 @@ impl Deriver {
 
     /// Derives a chain of values at random nodes, and changes its root. No quorum read may see any of them.
     async fn change_root_of_chain(&self, rng: &mut SmallRng) -> Option<()> {
-        let mut cache =
-            || Some(self.cluster.cache(*self.cluster.running().choose(rng)?)?.with(Consistency::Quorum));
+        let mut cache = || self.cluster.quorum_cache(*self.cluster.running().choose(rng)?);
         let (link, value) = (|depth| format!("{PARENT_PREFIX}link {depth}"), Bytes::from("linked"));
         for depth in 0..4 {
             self.cluster.ledger().lock().issue(link(depth).as_bytes(), &value);
@@ -191,22 +173,18 @@ impl Deriver {
         let before = cache()?.get(link(3)).await.ok()?;
         cache()?.delete(link(0)).await.ok()?;
         let after = cache()?.get(link(3)).await.ok()?;
-        if before.is_none() || after.is_some() {
-            let rule = "a value lasts exactly as long as its indirect dependencies";
-            self.cluster.violation(rule, format!("{before:?}, then {after:?}"));
-        }
+        let rule = "a value lasts exactly as long as its indirect dependencies";
+        ensure!(&self.cluster, before.is_some() && after.is_none(), rule, "{before:?}, then {after:?}");
         Some(())
     }
 
     /// Deletes a parent whose owners are far from those of a derived value. No later quorum read may see that value.
     async fn change_far_from_dependant(&self) -> Option<()> {
         let (cluster, parent) = (&self.cluster, format!("{PARENT_PREFIX}distant"));
-        let holds =
-            |node: usize, key: &str| cluster.engine(node).is_some_and(|engine| engine.holds(key.as_bytes()));
-        let (near, far): (Vec<usize>, Vec<usize>) =
-            cluster.running().into_iter().partition(|node| holds(*node, &parent));
+        let near = cluster.owners_of(&parent);
+        let far = cluster.running_but(&near);
         let mut names = (0..1_000).map(|number| format!("{parent} {number}"));
-        let derived = names.find(|key| near.iter().all(|node| !holds(*node, key)))?;
+        let derived = names.find(|key| near.iter().all(|node| !cluster.owns(*node, key)))?;
         let changer = cluster.cache(*near.first()?)?.with(Consistency::Quorum);
         let reader = cluster.cache(*far.first()?)?.with(Consistency::Quorum);
         let all = reader.with(Consistency::All);
@@ -220,7 +198,7 @@ impl Deriver {
                 far.iter().for_each(|to| cluster.slow_down(*from, *to, faults));
             }
         };
-        slow_down(Some(LinkFaults { latency_ms: 200, ..LinkFaults::NONE }));
+        slow_down(Some(LinkFaults::latency(200)));
         let (deleted, shown) = (changer.delete(parent.clone()).await, reader.get(derived.clone()).await);
         slow_down(None);
         require(cluster, deleted == Ok(true) && shown == Ok(None), INVALIDATES, || {
@@ -232,7 +210,7 @@ impl Deriver {
     /// Waits until every visible value is derived from the current values of its parents.
     async fn check_all(&self) {
         let rule = "no value derived from an outdated parent remains";
-        eventually(&self.cluster, rule, SPREAD_BOUND, || self.outdated()).await;
+        eventually(&self.cluster, rule, CONVERGENCE_BOUND, || self.outdated()).await;
     }
 
     async fn outdated(&self) -> Option<String> {

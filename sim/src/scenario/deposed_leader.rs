@@ -6,10 +6,7 @@ use crate::harness::prelude::*;
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "deposed-leader",
     summary: "an isolated leader is replaced, and a register changes: the former leader does not return the old value",
-    nodes_default: NODES,
-    nodes_min: NODES,
-    evidence: &[],
-    script: |world, _| Box::pin(play(world, NODES, read_at_former_leader)),
+    ..Scenario::on(NODES, |world, _| Box::pin(play(world, NODES, read_at_former_leader)))
 };
 
 const NODES: usize = 3;
@@ -24,6 +21,6 @@ async fn read_at_former_leader(cluster: &Cluster, leader: usize) -> Option<()> {
     pass(cluster, ELECTION).await;
     at_follower.compare_and_set(version, "new").await.ok()??;
     let read = at_leader.get().await;
-    require(cluster, read.is_err(), "a read needs a majority of the voters", || format!("{read:?}"));
+    ensure!(cluster, read.is_err(), "a read needs a majority of the voters", "{read:?}");
     Some(())
 }

@@ -1,7 +1,7 @@
 //! All nodes have little memory and a disk tier. With healthy disks no key may be lost, and under any disk
 //! fault no value may be wrong.
 
-use rumour::disk::{DiskSettings, DiskStatus};
+use rumour::disk::DiskStatus;
 
 use super::key_model::{KeyModel, name};
 use super::locks::await_ready;
@@ -11,16 +11,13 @@ use crate::harness::prelude::*;
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "disk",
     summary: "most keys are on disk at all their owners, during partitions, restarts and disk faults",
-    nodes_default: 3,
-    nodes_min: 3,
     evidence: &[Evidence::new("a read from disk", |report| report.figures.recalled > 0)],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(3, |world, nodes| Box::pin(script(world, nodes)))
 };
 
 const KEYS: usize = 140;
 const VALUE_BYTES: usize = 4_000;
 const MEMORY_BYTES: u64 = 120_000;
-const SPREAD_BOUND: Duration = Duration::from_secs(90);
 
 async fn script(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("events");
@@ -40,7 +37,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     // for the fill.
     let policy =
         if rng.random() || trial == "hot" { EvictionPolicy::AllKeysLfu } else { EvictionPolicy::AllKeysLru };
-    (0..nodes).for_each(|node| cluster.limit_memory(node, MemoryLimit { bytes: Some(MEMORY_BYTES), policy }));
+    cluster.limit_all(MemoryLimit { bytes: Some(MEMORY_BYTES), policy });
     skew_clocks(&cluster, &mut rng);
     start_settled(&cluster).await;
     let model = KeyModel::new(&cluster, nodes, KEYS, VALUE_BYTES);
@@ -58,7 +55,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let check = async |rule| {
         let now = model.now();
         for node in cluster.running() {
-            eventually(&cluster, rule, SPREAD_BOUND, || older(node, &now)).await;
+            eventually(&cluster, rule, CONVERGENCE_BOUND, || older(node, &now)).await;
         }
     };
 
@@ -66,17 +63,15 @@ async fn script(world: World, nodes: usize) -> Figures {
     match trial {
         "alone" => {
             cluster.crash(1);
-            if let Some(failed) = without_quorum(&cluster, &model).await {
-                world.violation("a key on disk counts in quorums", failed);
-            }
+            let failed = without_quorum(&cluster, &model).await;
+            require_none(&cluster, failed, "a key on disk counts in quorums");
             model.change_some(KEYS, 10, &mut rng).await;
             count_at(&cluster, 2).await;
             sleep(Duration::from_secs(2)).await;
             cluster.crash(2);
             let counted = count_at(&cluster, 0).await;
-            if counted != Some(3) {
-                world.violation("a delta does not replace a counter on disk", format!("{counted:?} of 3"));
-            }
+            let rule = "a delta does not replace a counter on disk";
+            ensure!(&cluster, counted == Some(3), rule, "{counted:?} of 3");
             check("incoming entries are merged with entries on disk").await;
         }
         "cut" => {
@@ -99,14 +94,12 @@ async fn script(world: World, nodes: usize) -> Figures {
             check("the only copy on disk survives when peers have lost theirs").await;
         }
         "hot" => {
-            if let Some(cold) = cold_after_restart(&cluster, &model).await {
-                world.violation("a started node has the hot keys in memory", cold);
-            }
+            let cold = cold_after_restart(&cluster, &model).await;
+            require_none(&cluster, cold, "a started node has the hot keys in memory");
         }
         "restarts" => {
             for node in 0..nodes {
-                cluster.crash(node);
-                start(&cluster, node).await;
+                Fault::Crash(node).briefly(&cluster).await;
                 all_settled(&cluster, &cluster.running()).await;
             }
             check("a node is filled from the disks of its peers").await;
@@ -119,9 +112,8 @@ async fn script(world: World, nodes: usize) -> Figures {
             let before = total(&cluster, |disk| disk.misses);
             check(rule).await;
             let again = total(&cluster, |disk| disk.misses) - before;
-            require(&cluster, again == 0, "an invalidated entry is read from disk only once", || {
-                format!("{again} reads")
-            });
+            let rule = "an invalidated entry is read from disk only once";
+            ensure!(&cluster, again == 0, rule, "{again} reads");
         }
         _ => {
             let fault = WriteFault::ALL.choose(&mut rng).copied();
@@ -137,8 +129,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         }
     }
     let recalled = total(&cluster, |disk| disk.hits);
-    cluster.end().await;
-    Figures { recalled, ..Figures::default() }
+    Figures { recalled, ..end(&cluster).await }
 }
 
 fn total(cluster: &Cluster, count: fn(&DiskStatus) -> u64) -> u64 {
@@ -169,8 +160,7 @@ async fn cold_after_restart(cluster: &Cluster, model: &KeyModel) -> Option<Strin
             let _ = KeyModel::read(&cache, *key).await;
         }
     }
-    cluster.crash(0);
-    start(cluster, 0).await;
+    Fault::Crash(0).briefly(cluster).await;
     all_settled(cluster, &cluster.running()).await;
     // A node loads the hot keys once it is ready, which in a full cluster is later than it has caught up.
     await_ready(cluster, 0).await;

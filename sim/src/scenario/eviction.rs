@@ -5,8 +5,6 @@ use crate::harness::prelude::*;
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "eviction",
     summary: "nodes with little memory evict under more writes than fit; all remaining copies end up current",
-    nodes_default: 4,
-    nodes_min: 2,
     evidence: &[
         EVICTION,
         Evidence::new("a key that one node returns and another has evicted", |report| {
@@ -15,7 +13,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
         Evidence::new("an evicted key fetched from a peer", |report| report.figures.recalled > 0),
         CUT_DATAGRAM,
     ],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(4, |world, nodes| Box::pin(script(world, nodes))).down_to(2)
 };
 
 /// Maximum time for the nodes to converge, and to collect their tombstones.
@@ -68,11 +66,10 @@ async fn script(world: World, nodes: usize) -> Figures {
     world.parameter("workload", settings);
     let workload = Workload::start(&cluster, settings);
     pass(&cluster, Duration::from_secs(15)).await;
-    let mut shuffled: Vec<_> = (0..nodes).collect();
-    shuffled.shuffle(&mut rng);
+    let shuffled = shuffled_nodes(&cluster, &mut rng);
     let (left, right) = shuffled.split_at(nodes / 2);
     cluster.cut(Cut::BothWays, left, right);
-    pass(&cluster, Duration::from_millis(rng.random_range(1_000..20_000))).await;
+    pass(&cluster, rng.millis(1_000..20_000)).await;
     let mut longer = world.rng("longer cut");
     if longer.random_ratio(1, 3) {
         // Keep the partition until connections and their sync sessions have broken, while the nodes continue
@@ -81,7 +78,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     }
     cluster.join_sides();
     pass(&cluster, Duration::from_secs(10)).await;
-    let figures = finish(&cluster, workload, settings, async || {}).await;
+    let figures = finish(&cluster, workload, async || {}).await;
     cluster.end().await;
     figures
 }
@@ -91,16 +88,16 @@ async fn script(world: World, nodes: usize) -> Figures {
 pub(super) async fn finish(
     cluster: &Cluster,
     workload: Workload,
-    settings: WorkloadSettings,
     check_at_rest: impl AsyncFnOnce(),
 ) -> Figures {
+    let ttl_max = workload.ttl_max();
     let tally = workload.stop().await;
     cluster.inspect();
     cluster.heal();
     let sync_interval = cluster.tuning().sync_interval;
     let converged = cluster.converge(FORGET_BOUND).await;
     // Wait until every expiry has taken effect everywhere.
-    pass(cluster, Duration::from_millis(settings.ttl_ms_max) + sync_interval * 2).await;
+    pass(cluster, ttl_max + sync_interval * 2).await;
     cluster.forget_the_dead(FORGET_BOUND).await;
     cluster.check_shares_are_dropped().await;
     // Repairs may evict until the watermark has passed all writes, and the next routine session lists some slots.
@@ -112,16 +109,9 @@ pub(super) async fn finish(
     let evicted = cluster.evicted();
     cluster.check_recalls().await;
     Figures {
-        acked_writes: tally.acked_writes,
-        acked_writes_during_cut: tally.acked_writes_by_side.iter().sum(),
-        acked_writes_by_side: tally.acked_writes_by_side,
-        refused_writes: tally.refused,
-        reads: tally.reads,
-        conflicts: cluster.conflicts(),
         evicted,
         recalled: cluster.memory().iter().map(|memory| memory.recalled).sum(),
         evicted_elsewhere: cluster.shown_by_some(),
-        converged_after_s: converged.map(|took| took.as_secs_f64()),
-        ..Figures::default()
+        ..Healed { tally, converged }.measure(cluster)
     }
 }

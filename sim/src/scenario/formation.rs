@@ -5,10 +5,8 @@ use crate::harness::prelude::*;
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "formation",
     summary: "nodes that start within two seconds form their cluster in at most four configurations",
-    nodes_default: 9,
-    nodes_min: 2,
     evidence: &[Evidence::new("a datagram", |report| report.traffic.delivered > 0)],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(9, |world, nodes| Box::pin(script(world, nodes))).down_to(2)
 };
 
 const STARTING: Duration = Duration::from_secs(2);
@@ -17,7 +15,7 @@ const CONFIGURATIONS_MAX: u64 = 4;
 const IDLE: Duration = Duration::from_secs(30);
 
 async fn script(world: World, nodes: usize) -> Figures {
-    let world = world.with_replicas(NonZeroU16::MIN.saturating_add(2));
+    let world = world.with_replicas(THREE_OWNERS);
     let cluster = Cluster::new(world.clone(), nodes, Tuning::default(), Writers::Anyone);
     let began = Instant::now();
     for node in 0..nodes {
@@ -29,15 +27,12 @@ async fn script(world: World, nodes: usize) -> Figures {
     cluster.inspect();
     let configurations = cluster.configurations();
     world.parameter("configurations", configurations);
-    if configurations > CONFIGURATIONS_MAX {
-        let detail = format!("{configurations} configurations");
-        world.violation("nodes that start together are admitted together", detail);
-    }
+    let rule = "nodes that start together are admitted together";
+    ensure!(&cluster, configurations <= CONFIGURATIONS_MAX, rule, "{configurations} configurations");
     sleep(IDLE / 3).await;
     let before = world.network().traffic().delivered_bytes;
     sleep(IDLE).await;
     let bytes = world.network().traffic().delivered_bytes - before;
     world.parameter("idle_bytes_per_node_and_second", bytes / IDLE.as_secs() / nodes as u64);
-    cluster.end().await;
-    Figures { converged_after_s: Some(formed_after_s), ..Figures::default() }
+    Figures { converged_after_s: Some(formed_after_s), ..end(&cluster).await }
 }

@@ -8,13 +8,10 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "former-owners",
     summary: "a majority of a slot's former owners is partitioned away: their quorum reads return the \
               latest write",
-    nodes_default: 5,
-    nodes_min: 5,
     evidence: &[QUORUM_WRITE, NO_QUORUM],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(5, |world, nodes| Box::pin(script(world, nodes)))
 };
 
-const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();
 const CLIENTS: QuorumSettings = QuorumSettings { clients: 8, deletes: false, value_bytes_max: 0 };
 /// Number of keys of each kind. There are enough that some move away from the two partitioned owners.
 const KEYS: usize = 6;
@@ -28,12 +25,12 @@ async fn script(world: World, nodes: usize) -> Figures {
         consistency_patience: Duration::from_millis(500),
         ..Tuning::default()
     };
-    let cluster = draw_cluster_tuned(&world.clone().with_replicas(OWNERS), nodes, &tuning);
+    let cluster = draw_cluster_tuned(&world.clone().with_replicas(THREE_OWNERS), nodes, &tuning);
     let newcomer = nodes - 1;
     let mut order: Vec<usize> = (0..newcomer).collect();
     start_each(&cluster, &order).await;
     all_count(&cluster, &order).await;
-    world.network().set_faults(LinkFaults { latency_ms: rng.random_range(5..=40), ..LinkFaults::NONE });
+    world.network().set_faults(LinkFaults::latency(rng.random_range(5..=40)));
     pass(&cluster, Duration::from_secs(2)).await;
     order.shuffle(&mut rng);
     order.push(newcomer);
@@ -54,8 +51,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     all_settled(&cluster, &order).await;
     pass(&cluster, Duration::from_secs(3)).await;
     let quorum = clients.stop().await;
-    cluster.end().await;
-    Figures { quorum, ..Figures::default() }
+    Figures { quorum, ..end(&cluster).await }
 }
 
 /// Returns as soon as these nodes have caught up with a configuration that lists every node, before other

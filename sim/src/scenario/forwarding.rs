@@ -8,15 +8,11 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "forwarding",
     summary: "an update through a node that does not own its key moves few bytes, keeps its order, runs at most \
               once, and fails with its owner only if it was in flight",
-    nodes_default: 5,
-    nodes_min: 4,
-    evidence: &[],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(5, |world, nodes| Box::pin(script(world, nodes))).down_to(4)
 };
 
-const SECOND: Duration = Duration::from_secs(1);
 /// A link between owners that requests from the receiver overtake. It stays below the limit at which a member lags.
-const SLOW: LinkFaults = LinkFaults { latency_ms: 90, ..LinkFaults::NONE };
+const SLOW: LinkFaults = LinkFaults::latency(90);
 /// A link on which a command often overtakes the write that was sent before it, and replies are often late.
 const SHUFFLING: LinkFaults = LinkFaults { reorder_share: 0.3, hold_back_ms_max: 30, ..LinkFaults::NONE };
 /// The most that all links together may carry for one small update of a large key.
@@ -37,17 +33,11 @@ struct Receiver<'a> {
 
 async fn script(world: World, nodes: usize) -> Figures {
     let node = world.rng("receiver").random_range(0..nodes);
-    let three = NonZeroU16::MIN.saturating_add(2);
-    let cluster = Cluster::new(world.with_replicas(three), nodes, Tuning::default(), Writers::Anyone);
-    start_settled(&cluster).await;
+    let cluster = settled_cluster(world.with_replicas(THREE_OWNERS), nodes, Tuning::default()).await;
     sleep(cluster.tuning().sync_interval).await;
-    if let Err(error) = (Receiver { cluster: &cluster, node }).check().await {
-        cluster.violation("a healthy cluster serves its clients", error.to_string());
-    }
+    require_ok(&cluster, Receiver { cluster: &cluster, node }.check().await, SERVES_CLIENTS);
     cluster.heal();
-    let converged = cluster.converge(90 * SECOND).await;
-    cluster.end().await;
-    Figures { converged_after_s: converged.map(|took| took.as_secs_f64()), ..Figures::default() }
+    converge_and_end(&cluster).await
 }
 
 impl Receiver<'_> {
@@ -74,9 +64,7 @@ impl Receiver<'_> {
     /// Returns a key that the receiver owns or does not own. Appending to it keeps its slot.
     fn key(&self, name: impl std::fmt::Display, is_owned: bool) -> String {
         let mut keys = (0..1_000).map(|number| format!("{SEQUENTIAL_MARK}{{{name}-{number}}}"));
-        let engine = self.cluster.engine(self.node);
-        let fits = |key: &String| engine.as_ref().is_some_and(|it| it.holds(key.as_bytes()) == is_owned);
-        keys.find(fits).unwrap_or_default()
+        keys.find(|key| self.cluster.owns(self.node, key) == is_owned).unwrap_or_default()
     }
 
     fn links(&self) -> impl Iterator<Item = (usize, usize)> {
@@ -93,8 +81,7 @@ impl Receiver<'_> {
     }
 
     fn holders(&self, key: &str) -> Vec<usize> {
-        let has_key = |node: &usize| self.cluster.engine(*node).is_some_and(|it| it.exists(key.as_bytes()));
-        (0..self.cluster.len()).filter(|node| *node != self.node).filter(has_key).collect()
+        self.cluster.all_but(&[self.node]).into_iter().filter(|node| self.cluster.shows(*node, key)).collect()
     }
 
     /// Increments a new key, and returns the owner that has executed that.
@@ -129,7 +116,7 @@ impl Receiver<'_> {
             least = least.min(sent() - before);
         }
         let rule = "an update through a non-owner does not move its key";
-        require(self.cluster, least < UPDATE_BYTES_BOUND, rule, || format!("it took {least} bytes"));
+        ensure!(self.cluster, least < UPDATE_BYTES_BOUND, rule, "it took {least} bytes");
         Ok(())
     }
 
@@ -142,20 +129,17 @@ impl Receiver<'_> {
             client.call(&["INCR", &counted]).await?;
             let (reported, holders) =
                 (client.call(&["WAIT", "3", "5000"]).await?.number()?, self.holders(&counted));
-            require(
-                self.cluster,
-                reported == 3 && holders.len() == 3,
-                "WAIT covers forwarded updates",
-                || format!("it returned {reported}, and {holders:?} have the key"),
-            );
+            let rule = "WAIT covers forwarded updates";
+            require(self.cluster, reported == 3 && holders.len() == 3, rule, || {
+                format!("it returned {reported}, and {holders:?} have the key")
+            });
             // Only the receiver replicates a push before a slow link delivers the job, and it leads some of these lists.
             let queue = self.key(format_args!("queue-{round}"), true);
             client.call(&["HSET", &job, "field", "value"]).await?;
             client.call(&["RPUSH", &queue, &job]).await?;
             let holders = self.holders(&job);
-            require(self.cluster, holders.len() == 3, "a routed write follows the updates before it", || {
-                format!("only {holders:?} have the job")
-            });
+            let rule = "a routed write follows the updates before it";
+            ensure!(self.cluster, holders.len() == 3, rule, "only {holders:?} have the job");
         }
         Ok(())
     }
@@ -185,12 +169,8 @@ impl Receiver<'_> {
                 replies.extend(client.pipeline(pipeline).await?.into_iter().map(|reply| reply.number().ok()));
             }
             let is_right = replies == steps.map(|(_, expected)| expected);
-            require(
-                self.cluster,
-                is_right,
-                "a client reads its writes, and a pipeline keeps its order",
-                || format!("{commands:?} returned {replies:?}"),
-            );
+            let rule = "a client reads its writes, and a pipeline keeps its order";
+            ensure!(self.cluster, is_right, rule, "{commands:?} returned {replies:?}");
         }
         Ok(())
     }
@@ -198,15 +178,14 @@ impl Receiver<'_> {
     /// A command that cannot be forwarded fetches its keys, and the fetch may overtake an earlier write.
     async fn check_fetch_after_write(&self) -> Result<(), Failed> {
         let mut client = self.connect().await?;
-        let engine = self.cluster.engine(self.node);
-        let engine = engine.ok_or_else(|| Failed::Other("the receiver is down".to_owned()))?;
+        let engine = self.cluster.try_engine(self.node)?;
         for round in 0..40 {
             sleep(SECOND / 10).await;
             let key = self.key(format_args!("fetched-{round}"), false);
             client.call(&["SET", &key, "1"]).await?;
             let _pinned = engine.recall([key.as_bytes()], Access::Write).await;
             let rule = "a fetch shows the node's earlier writes";
-            require(self.cluster, engine.exists(key.as_bytes()), rule, || format!("{key} is missing"));
+            ensure!(self.cluster, engine.exists(key.as_bytes()), rule, "{key} is missing");
         }
         Ok(())
     }
@@ -250,7 +229,7 @@ impl Receiver<'_> {
     async fn check_paused_owner(&self) -> Result<(), Failed> {
         let (cluster, mut client, key) = (self.cluster, self.connect().await?, self.key("paused", false));
         let owner = self.find_owner(&key).await?;
-        let others = Vec::from_iter((0..cluster.len()).filter(|node| ![owner, self.node].contains(node)));
+        let others = cluster.all_but(&[owner, self.node]);
         for is_replicated in [true, false] {
             if !is_replicated {
                 cluster.cut(Cut::OneWay, &[owner], &others);
@@ -266,13 +245,11 @@ impl Receiver<'_> {
             };
             let ((total, took), ()) = join(read, resume).await;
             let total = total?.number()?;
-            require(cluster, total == expected, "a client reads its update while the owner is late", || {
-                format!("it read {total} after {expected}")
-            });
+            let rule = "a client reads its update while the owner is late";
+            ensure!(cluster, total == expected, rule, "it read {total} after {expected}");
             let is_prompt = !is_replicated || took < SECOND * 7 / 10;
-            require(cluster, is_prompt, "a read leaves a late owner whose updates are replicated", || {
-                format!("it took {took:?}")
-            });
+            let rule = "a read leaves a late owner whose updates are replicated";
+            ensure!(cluster, is_prompt, rule, "it took {took:?}");
             cluster.join_sides();
             sleep(2 * SECOND).await;
         }
@@ -316,9 +293,8 @@ impl Receiver<'_> {
         let failures = failures.into_iter().collect::<Result<Vec<_>, _>>()?;
         let allowed = if fault == OwnerExit::Crash { [1, 1, 1, 0] } else { [0; 4] };
         let is_right = failures.iter().zip(allowed).all(|(failed, allowed)| *failed <= allowed);
-        require(cluster, is_right, "only the updates in flight fail with their owner", || {
-            format!("after {fault:?}, the clients had {failures:?} errors")
-        });
+        let rule = "only the updates in flight fail with their owner";
+        ensure!(cluster, is_right, rule, "after {fault:?}, the clients had {failures:?} errors");
         cluster.start(owner).await.map_err(|error| Failed::Other(error.to_string()))?;
         all_settled(cluster, &cluster.running()).await;
         sleep(cluster.tuning().sync_interval).await;
@@ -336,9 +312,8 @@ impl Receiver<'_> {
                 Err(Failed::Unconfirmed(_)) => in_doubt += 1,
                 reply => {
                     let total = reply?.number()?;
-                    require(self.cluster, total <= sent, "an update runs at most once", || {
-                        format!("{sent} increments have counted {total}")
-                    });
+                    let rule = "an update runs at most once";
+                    ensure!(self.cluster, total <= sent, rule, "{sent} increments have counted {total}");
                 }
             }
             sleep(if began.elapsed() < SECOND / 2 { SECOND / 100 } else { SECOND / 4 }).await;

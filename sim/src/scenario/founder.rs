@@ -7,13 +7,10 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "returning-founder",
     summary: "a member crashes and restarts without seeds: the writes it acknowledges stay readable while \
               it rejoins",
-    nodes_default: 5,
-    nodes_min: 4,
     evidence: &[WRITE, RELEASED_SLOT],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(5, |world, nodes| Box::pin(script(world, nodes))).down_to(4)
 };
 
-const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();
 /// The first seed of every node.
 const FOUNDER: usize = 0;
 /// How long the restarted node receives writes. The other nodes dial it within eight seconds.
@@ -23,7 +20,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     // Use the default tuning. If a short outbox overflowed, an owner would lack entries until it fetched them
     // from other nodes.
     let cluster =
-        Cluster::new(world.clone().with_replicas(OWNERS), nodes, Tuning::default(), Writers::Workload);
+        Cluster::new(world.clone().with_replicas(THREE_OWNERS), nodes, Tuning::default(), Writers::Workload);
     let mut rng = world.rng("founder");
     let all: Vec<usize> = (0..nodes).collect();
     start_each(&cluster, &all).await;
@@ -31,7 +28,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         return Figures::default();
     }
     cluster.crash(FOUNDER);
-    pass(&cluster, Duration::from_millis(rng.random_range(0..40_000))).await;
+    pass(&cluster, rng.millis(0..40_000)).await;
     cluster.check_start(FOUNDER, cluster.start_alone(FOUNDER).await);
     cluster.wait_until_serving(FOUNDER).await;
     let (mut acked_writes, mut reads, until) = (0, 0, Instant::now() + LASTING);
@@ -46,14 +43,12 @@ async fn script(world: World, nodes: usize) -> Figures {
         for _ in 0..5 {
             let (key, value) = entry(rng.random_range(0..acked_writes.max(1)));
             let shown = cache.get(&key).await;
-            if shown.as_ref().ok() != Some(&Some(value)) {
-                world.violation("a node returns the writes it acknowledged", format!("{key}: {shown:?}"));
-            }
+            let rule = "a node returns the writes it acknowledged";
+            ensure!(&cluster, shown == Ok(Some(value)), rule, "{key}: {shown:?}");
             reads += 1;
         }
-        sleep(Duration::from_millis(rng.random_range(1..=100))).await;
+        sleep(rng.millis(1..=100)).await;
     }
     all_count(&cluster, &all).await;
-    cluster.end().await;
-    Figures { acked_writes, reads, removed: cluster.removals(), ..Figures::default() }
+    Figures { acked_writes, reads, ..end(&cluster).await }
 }

@@ -5,10 +5,8 @@ use crate::harness::prelude::*;
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "functions",
     summary: "function libraries change on both sides of a partition, and nodes restart: all nodes get the latest",
-    nodes_default: 3,
-    nodes_min: 3,
     evidence: &[WRITE],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(3, |world, nodes| Box::pin(script(world, nodes)))
 };
 
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
@@ -27,7 +25,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     pass(&cluster, Duration::from_secs(15)).await;
     load(&cluster, 1, ("a", 0), &mut expected).await;
     let amiss = difference(&cluster, &expected).await;
-    require(&cluster, amiss.is_none(), "every node has a library once it is loaded", || format!("{amiss:?}"));
+    require_none(&cluster, amiss, "every node has a library once it is loaded");
 
     change_at_every_node(&cluster).await;
 
@@ -48,12 +46,11 @@ async fn script(world: World, nodes: usize) -> Figures {
         .await;
     for node in 0..nodes {
         all_settled(&cluster, &cluster.running()).await;
-        crash_for(&cluster, node, Duration::from_secs(rng.random_range(0..5))).await;
+        Fault::Crash(node).lasting(&cluster, Duration::from_secs(rng.random_range(0..5))).await;
         cluster.wait_until_serving(node).await;
         eventually(&cluster, "a restarted node gets the libraries", SPREAD_BOUND, converges).await;
     }
-    cluster.end().await;
-    Figures { acked_writes: CHANGES, ..Figures::default() }
+    Figures { acked_writes: CHANGES, ..end(&cluster).await }
 }
 
 /// Loads and deletes a library as a cluster client does, and then repeats each command.
@@ -62,9 +59,7 @@ async fn change_at_every_node(cluster: &Cluster) {
         for is_first in [true, false] {
             for node in cluster.running() {
                 let reply = call_once(cluster, node, "local", &request).await;
-                require(cluster, reply.is_ok() == is_first, "each node accepts a change once", || {
-                    format!("{reply:?}")
-                });
+                ensure!(cluster, reply.is_ok() == is_first, "each node accepts a change once", "{reply:?}");
             }
         }
     }
@@ -77,7 +72,7 @@ fn source(name: &str, version: u64) -> String {
 async fn load(cluster: &Cluster, node: usize, (name, version): (&'static str, u64), expected: &mut Versions) {
     let reply =
         call_once(cluster, node, "local", &["FUNCTION", "LOAD", "REPLACE", &source(name, version)]).await;
-    require(cluster, reply.is_ok(), "any node loads a library", || format!("{reply:?}"));
+    ensure!(cluster, reply.is_ok(), "any node loads a library", "{reply:?}");
     expected.insert(name, version);
 }
 
@@ -94,14 +89,6 @@ async fn difference(cluster: &Cluster, expected: &Versions) -> Option<String> {
 }
 
 async fn sources(cluster: &Cluster, node: usize) -> Result<Vec<String>, Failed> {
-    let code = |library: Reply| {
-        let code = library.items()?.pop().map(Reply::value).transpose()?.flatten();
-        Ok(String::from_utf8_lossy(&code.unwrap_or_default()).into_owned())
-    };
-    call_once(cluster, node, "local", &["FUNCTION", "LIST", "WITHCODE"])
-        .await?
-        .items()?
-        .into_iter()
-        .map(code)
-        .collect()
+    let libraries = call_once(cluster, node, "local", &["FUNCTION", "LIST", "WITHCODE"]).await?;
+    libraries.items()?.into_iter().map(Reply::last_text).collect()
 }

@@ -10,32 +10,26 @@ use crate::harness::prelude::*;
 pub(super) const STALLED_LEAVE: Scenario = Scenario {
     name: "stalled-leave",
     summary: "a node leaves while two of four are down and its clients write: it gives up the handover in time",
-    nodes_default: 4,
-    nodes_min: 4,
     evidence: &[WRITE],
-    script: |world, _| Box::pin(stalled_leave(world)),
+    ..Scenario::on(4, |world, _| Box::pin(stalled_leave(world)))
 };
 
 pub(super) const RESTARTS: Scenario = Scenario {
     name: "graceful-restarts",
     summary: "three nodes restart with `replicas = all`, and then again: the cluster adopts the setting, and each \
               node is ready at once",
-    nodes_default: 3,
-    nodes_min: 3,
     evidence: &[WRITE],
-    script: |world, _| Box::pin(restarts(world)),
+    ..Scenario::on(3, |world, _| Box::pin(restarts(world)))
 };
 
-const THREE: NonZeroU16 = NonZeroU16::MIN.saturating_add(2);
 /// The time without progress after which a node gives up its handover, plus the time for its last writes.
 const LEAVE_BOUND: Duration = Duration::from_secs(60);
 /// Half of a new name's trial.
 const RESTART_BOUND: Duration = Duration::from_secs(15);
 
 async fn stalled_leave(world: World) -> Figures {
-    let pause = Duration::from_millis(world.rng("writes").random_range(50..3_000));
-    let cluster = Cluster::new(world.with_replicas(THREE), 4, Tuning::default(), Writers::Anyone);
-    start_settled(&cluster).await;
+    let pause = world.rng("writes").millis(50..3_000);
+    let cluster = settled_cluster(world.with_replicas(THREE_OWNERS), 4, Tuning::default()).await;
     pass(&cluster, Duration::from_secs(2)).await;
     [2, 3].into_iter().for_each(|node| cluster.crash(node));
     let (cache, mut acked_writes) = (cluster.cache(0), 0);
@@ -52,18 +46,17 @@ async fn stalled_leave(world: World) -> Figures {
         biased;
         // The node may report writes that no owner has.
         left = timeout(LEAVE_BOUND, cluster.leave(0)) => {
-            require(&cluster, left.is_ok(), "a stalled leave ends", || format!("not within {LEAVE_BOUND:?}"));
+            ensure!(&cluster, left.is_ok(), "a stalled leave ends", "not within {LEAVE_BOUND:?}");
         }
         () = write => {}
     }
     drop(cache);
-    cluster.end().await;
-    Figures { acked_writes, ..Figures::default() }
+    Figures { acked_writes, ..end(&cluster).await }
 }
 
 async fn restarts(world: World) -> Figures {
     let mut rng = world.rng("events");
-    let cluster = draw_cluster(&world.clone().with_replicas(THREE), 3);
+    let cluster = draw_cluster(&world.clone().with_replicas(THREE_OWNERS), 3);
     let asks_for_all = Arc::new(AtomicBool::new(false));
     let asks = asks_for_all.clone();
     cluster.configure(
@@ -74,20 +67,17 @@ async fn restarts(world: World) -> Figures {
     start_settled(&cluster).await;
     // In the cluster's first minute, no node is on trial.
     pass(&cluster, Duration::from_secs(60)).await;
-    let (workload, settings) = draw_workload(&cluster);
+    let workload = draw_workload(&cluster);
     asks_for_all.store(true, Ordering::Relaxed);
     let is_full = |node: usize| {
-        let known = cluster.engine(node).and_then(|engine| engine.configuration());
+        let known = cluster.configuration_at(node);
         known.is_some_and(|known| known.replicas() == Replicas::All)
     };
     for is_adopted in [false, true] {
         for node in 0..3 {
             let rule = "`replicas = all` applies from when all members ask for it";
             require(&cluster, is_full(node) == is_adopted, rule, || node_name(node));
-            // Entries that the node fails to hand over may be lost. The ledger allows for that.
-            let _ = cluster.stop(node).await;
-            pass(&cluster, Duration::from_millis(rng.random_range(0..4_000))).await;
-            start(&cluster, node).await;
+            Fault::Stop(node).during(&cluster, pass(&cluster, rng.millis(0..4_000))).await;
             await_ready(&cluster, node, RESTART_BOUND, async || ()).await;
             if !is_adopted && node == 0 && world.seed().is_multiple_of(2) {
                 // The only node that asks has time to make a premature change.
@@ -97,5 +87,5 @@ async fn restarts(world: World) -> Figures {
         let amiss = async || (0..3).find(|node| !is_full(*node)).map(node_name);
         eventually(&cluster, "the cluster adopts `replicas = all`", RESTART_BOUND, amiss).await;
     }
-    heal_and_check(&cluster, workload, settings, Duration::ZERO).await
+    heal_and_check(&cluster, workload, Duration::ZERO).await
 }

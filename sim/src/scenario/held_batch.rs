@@ -1,18 +1,14 @@
 //! A node is slow to merge a batch, and its key is deleted meanwhile. With even seeds the writer crashes, so no report
 //! ever covers its write, and the tombstone is removed before the batch is merged.
 
-use rumour::internals::FaultPoint;
-
 use super::late::delete_once_there;
 use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "held-batch",
     summary: "a batch waits in its receiver while its key is deleted, and perhaps its writer crashes: the key does not return",
-    nodes_default: NODES,
-    nodes_min: NODES,
     evidence: &[COLLECTED_TOMBSTONE],
-    script: |world, _| Box::pin(script(world)),
+    ..Scenario::on(NODES, |world, _| Box::pin(script(world)))
 };
 
 const NODES: usize = 3;
@@ -35,26 +31,23 @@ async fn script(world: World) -> Figures {
     };
     let crashes = world.seed().is_multiple_of(2);
     let delay = if crashes { CRASHED_DELAY } else { RUNNING_DELAY };
-    let cluster = Cluster::new(world, NODES, tuning, Writers::Anyone);
-    start_settled(&cluster).await;
+    let cluster = settled_cluster(world, NODES, tuning).await;
     pass(&cluster, STEADY).await;
     // The other node's batch arrives first.
-    cluster.slow_down(WRITER, DELETER, Some(LinkFaults { latency_ms: 10, ..LinkFaults::NONE }));
+    cluster.slow_down(WRITER, DELETER, Some(LinkFaults::latency(10)));
     cluster.delay_next(1, FaultPoint::Batch, delay);
     let Some(cache) = cluster.cache(WRITER) else { return Figures::default() };
     let is_written = cache.set(KEY, "value").await.is_ok();
     drop(cache);
     sleep(Duration::from_millis(15)).await;
     if crashes {
-        crash_for(&cluster, WRITER, Duration::ZERO).await;
+        Fault::Crash(WRITER).lasting(&cluster, Duration::ZERO).await;
     }
     let is_deleted = is_written && delete_once_there(&cluster, DELETER, KEY).await;
     pass(&cluster, delay + Duration::from_secs(1)).await;
     for node in cluster.running() {
-        let is_shown = cluster.engine(node).is_some_and(|engine| engine.exists(KEY.as_bytes()));
+        let is_shown = cluster.shows(node, KEY);
         require(&cluster, !(is_deleted && is_shown), "deleted keys do not return", || node_name(node));
     }
-    let removed = cluster.removals();
-    cluster.end().await;
-    Figures { acked_writes: u64::from(is_written) + u64::from(is_deleted), removed, ..Figures::default() }
+    Figures { acked_writes: u64::from(is_written) + u64::from(is_deleted), ..end(&cluster).await }
 }

@@ -1,16 +1,11 @@
 //! Keys expire after idleness, while clients read some of them through any node.
 
-use rumour::NamespaceSettings;
-
 use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "idle-expiry",
     summary: "a read at any node keeps a key alive on all nodes, and a key without reads expires",
-    nodes_default: 4,
-    nodes_min: 2,
-    evidence: &[],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(4, |world, nodes| Box::pin(script(world, nodes))).down_to(2)
 };
 
 const IDLE: Duration = Duration::from_secs(4);
@@ -43,8 +38,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         expect(&cluster, node, "idle:text", false).await;
         expect(&cluster, node, "idle:counter", false).await;
     }
-    cluster.end().await;
-    Figures::default()
+    end(&cluster).await
 }
 
 async fn expect(cluster: &Cluster, node: usize, key: &str, is_in_use: bool) {

@@ -9,19 +9,15 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "invalidation",
     summary: "clients tag and invalidate values on both sides of partitions, while nodes with skewed clocks \
               crash",
-    nodes_default: 5,
-    nodes_min: 3,
     evidence: &[
         Evidence::new("a value that was invalidated", |report| report.figures.invalidated > 0),
         Evidence::new("a read of a tagged value", |report| report.figures.reads > 0),
     ],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(5, |world, nodes| Box::pin(script(world, nodes))).down_to(3)
 };
 
 const CLIENTS: usize = 8;
 const READS_PER_WRITE: u32 = 14;
-/// Maximum time until all nodes hold the same data.
-const SPREAD_BOUND: Duration = Duration::from_secs(90);
 
 /// Maximum time for a sweep. A pass over a small store takes under a second, and this bound is shorter than
 /// the sync interval.
@@ -36,32 +32,31 @@ async fn script(world: World, nodes: usize) -> Figures {
     return_and_read(&cluster, &clients, &mut world.rng("return")).await;
     let mut tasks = clients.start(CLIENTS, READS_PER_WRITE);
     for _ in 0..rng.random_range(1..=4) {
-        pass(&cluster, Duration::from_millis(rng.random_range(500..20_000))).await;
+        pass(&cluster, rng.millis(500..20_000)).await;
         if rng.random_ratio(1, 3) {
             crash_one(&cluster, &mut rng).await;
+            all_count(&cluster, &cluster.running()).await;
         } else {
             cut_for_a_while(&cluster, &mut rng, Duration::from_secs(40)).await;
         }
     }
-    pass(&cluster, Duration::from_millis(rng.random_range(500..40_000))).await;
+    pass(&cluster, rng.millis(500..40_000)).await;
     tasks.shutdown().await;
     cluster.heal();
-    let converged = cluster.converge(SPREAD_BOUND).await;
+    let converged = cluster.converge(CONVERGENCE_BOUND).await;
     clients.check_all().await;
     check_paced_sweep(&cluster).await;
     let rule = "an invalidation hides exactly the values it matches";
-    eventually(&cluster, rule, SPREAD_BOUND, || async {
+    eventually(&cluster, rule, CONVERGENCE_BOUND, || async {
         match invalidate_one_of_two(&cluster).await {
             Ok(shown) if matches!(shown[..], [Some(_), None]) => None,
             shown => Some(format!("{shown:?}")),
         }
     })
     .await;
-    let invalidated = cluster.ledger().lock().invalidated() as u64;
     let reads = clients.reads();
-    cluster.end().await;
     let converged_after_s = converged.map(|took| took.as_secs_f64());
-    Figures { reads, invalidated, converged_after_s, ..Figures::default() }
+    Figures { reads, converged_after_s, ..end(&cluster).await }
 }
 
 /// An invalidation reaches a node before the value that it hides.
@@ -70,7 +65,7 @@ async fn overtake_value(cluster: &Cluster) -> Option<()> {
     const DELAY: Duration = Duration::from_millis(300);
     let (writer, origin, remote) = (cluster.cache(0)?, cluster.cache(1)?, cluster.cache(2)?);
     sleep(Duration::from_secs(1)).await;
-    cluster.slow_down(0, 2, Some(LinkFaults { latency_ms: DELAY.as_millis() as u64, ..LinkFaults::NONE }));
+    cluster.slow_down(0, 2, Some(LinkFaults::latency(DELAY.as_millis() as u64)));
     let is_written = writer.set(KEY, issue(cluster, KEY, KEY)).tags([KEY]).await.is_ok();
     sleep(DELAY / 4).await;
     // An invalidation is later than every value that its node has seen, whatever the clocks say.
@@ -80,7 +75,7 @@ async fn overtake_value(cluster: &Cluster) -> Option<()> {
     cluster.slow_down(0, 2, None);
     let shown = remote.get(KEY).await;
     let rule = "a value that arrives after its invalidation stays hidden";
-    require(cluster, !is_hidden || shown == Ok(None), rule, || format!("{shown:?}"));
+    ensure!(cluster, !is_hidden || shown == Ok(None), rule, "{shown:?}");
     sleep(DELAY).await;
     Some(())
 }
@@ -94,7 +89,7 @@ async fn return_and_read(cluster: &Cluster, clients: &TagClients, rng: &mut Smal
     }
     sleep(TagClients::CERTAIN_AFTER + Duration::from_millis(10)).await;
     clients.invalidate(1, Consistency::Quorum, rng).await;
-    sleep(Duration::from_millis(rng.random_range(0..3_000))).await;
+    sleep(rng.millis(0..3_000)).await;
     cluster.join_sides();
     let read = |number| {
         let (clients, mut rng) = (clients.clone(), cluster.world().rng(&format!("read {number}")));
@@ -103,17 +98,10 @@ async fn return_and_read(cluster: &Cluster, clients: &TagClients, rng: &mut Smal
     JoinSet::from_iter((0..TagClients::KEYS).map(read)).join_all().await;
 }
 
-async fn crash_one(cluster: &Cluster, rng: &mut SmallRng) {
-    let Some(&node) = cluster.running().choose(rng) else { return };
-    crash_for(cluster, node, Duration::from_millis(rng.random_range(0..15_000))).await;
-    cluster.wait_until_serving(node).await;
-    all_count(cluster, &cluster.running()).await;
-}
-
 /// Writes two values, invalidates the second, and reads both. A cache that hides everything would pass
 /// every other check.
 async fn invalidate_one_of_two(cluster: &Cluster) -> Result<Vec<Option<Bytes>>, CacheError> {
-    let cache = cluster.cache(0).ok_or(CacheError::Closed)?.with(Consistency::Quorum);
+    let cache = cluster.try_cache(0)?.with(Consistency::Quorum);
     let keys = ["kept", "gone"];
     for key in keys {
         cache.set(key, issue(cluster, key, key)).tags([key]).await?;

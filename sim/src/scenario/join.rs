@@ -5,16 +5,14 @@ use crate::harness::prelude::*;
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "join",
     summary: "nodes start one by one while clients write",
-    nodes_default: 5,
-    nodes_min: 2,
     evidence: &[WRITE],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(5, |world, nodes| Box::pin(script(world, nodes))).down_to(2)
 };
 
 async fn script(world: World, nodes: usize) -> Figures {
     let cluster = draw_cluster(&world, nodes);
     draw_links(&world);
-    let (workload, settings) = draw_workload(&cluster);
+    let workload = draw_workload(&cluster);
     let mut rng = world.rng("joins");
     for node in 0..nodes {
         let held = cluster.held_by_all();
@@ -22,7 +20,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         if cluster.wait_until_serving(node).await {
             cluster.check_filled(node, &held);
         }
-        pass(&cluster, Duration::from_millis(rng.random_range(0..8_000))).await;
+        pass(&cluster, rng.millis(0..8_000)).await;
     }
-    heal_and_check(&cluster, workload, settings, Duration::ZERO).await
+    heal_and_check(&cluster, workload, Duration::ZERO).await
 }

@@ -1,21 +1,16 @@
 //! The memory of a key follows its contents, not its history. Elements of every type are added at one node and removed
 //! at another, while nodes restart. Each key is then compared with a fresh copy.
 
-use rumour::snapshot::SnapshotSettings;
-
 use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "key-memory",
     summary: "after churn and restarts, a key takes at most twice the memory of a fresh copy, and keeps concurrent \
               increments",
-    nodes_default: 3,
-    nodes_min: 3,
     evidence: &[WRITE],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(3, |world, nodes| Box::pin(script(world, nodes)))
 };
 
-const SECOND: Duration = Duration::from_secs(1);
 /// What each incarnation may leave in a key. This also covers the 64 generations that a stream keeps at most for
 /// its destroyed groups.
 const INCARNATION_BYTES: i64 = 512;
@@ -83,17 +78,15 @@ async fn script(world: World, nodes: usize) -> Figures {
     start_settled(&cluster).await;
 
     let mut run = Run { cluster, rng, items: 0, incarnations: nodes };
-    if let Err(error) = run.steps().await {
-        run.cluster.violation("a healthy cluster serves its clients", error.to_string());
-    }
-    run.cluster.end().await;
-    Figures { acked_writes: run.items as u64, ..Figures::default() }
+    let checked = run.steps().await;
+    require_ok(&run.cluster, checked, SERVES_CLIENTS);
+    Figures { acked_writes: run.items as u64, ..end(&run.cluster).await }
 }
 
 impl Run {
     async fn steps(&mut self) -> Result<(), Failed> {
         let latency_ms = self.rng.random_range(1..20);
-        self.cluster.world().network().set_faults(LinkFaults { latency_ms, ..LinkFaults::NONE });
+        self.cluster.world().network().set_faults(LinkFaults::latency(latency_ms));
         for key in ["consumers", "idle-consumers"] {
             self.send(0, &format!("XGROUP CREATE {key} g 0 MKSTREAM")).await?;
         }
@@ -122,7 +115,7 @@ impl Run {
         let mut client = Client::connect(&self.cluster, node, "LOCAL").await?;
         let mut reply = Reply::Status;
         for command in commands.split(", ") {
-            reply = client.call(&Vec::from_iter(command.split(' '))).await?;
+            reply = client.run(command).await?;
         }
         Ok(reply)
     }
@@ -158,21 +151,15 @@ impl Run {
             start_settled(cluster).await;
             self.incarnations += cluster.len();
         } else {
-            crash_for(cluster, self.rng.random_range(0..cluster.len()), SECOND).await;
+            Fault::Crash(self.rng.random_range(0..cluster.len())).lasting(cluster, SECOND).await;
             all_settled(cluster, &cluster.running()).await;
             self.incarnations += 1;
         }
     }
 
-    fn owners_of(&self, key: &str) -> Vec<usize> {
-        let holds =
-            |node: &usize| self.cluster.engine(*node).is_some_and(|engine| engine.holds(key.as_bytes()));
-        (0..self.cluster.len()).filter(holds).collect()
-    }
-
     /// A writer that is cut off continues its share long after another node has removed the field.
     async fn check_concurrent_increments(&mut self) -> Result<(), Failed> {
-        let [writer, remover, ..] = self.owners_of("votes")[..] else { return Ok(()) };
+        let [writer, remover, ..] = self.cluster.owners_of("votes")[..] else { return Ok(()) };
         self.send(writer, "HSET votes kept 1, HINCRBY votes field 5").await?;
         // A tombstone makes the owners find out which writes they have merged.
         self.send(writer, "SET gone 1, DEL gone").await?;
@@ -187,13 +174,13 @@ impl Run {
 
         let votes = self.send(remover, "HGET votes field").await?.value()?;
         let rule = "an increment survives a concurrent removal";
-        require(&self.cluster, votes.as_deref() == Some(b"3"), rule, || format!("{votes:?}, expected 3"));
+        ensure!(&self.cluster, votes.as_deref() == Some(b"3"), rule, "{votes:?}, expected 3");
         Ok(())
     }
 
     /// A node frees its own removed increments at once, even if it has never reached one of the members.
     async fn check_writer_without_a_member(&mut self) -> Result<(), Failed> {
-        let [_, writer, absent, ..] = self.owners_of(TOP.key)[..] else { return Ok(()) };
+        let [_, writer, absent, ..] = self.cluster.owners_of(TOP.key)[..] else { return Ok(()) };
         self.cluster.crash(writer);
         self.cluster.cut(Cut::BothWays, &[writer], &[absent]);
         start(&self.cluster, writer).await;
@@ -204,9 +191,8 @@ impl Run {
         self.repeat(writer, TOP.key, &format!("{}, {}", TOP.add, TOP.remove), 500).await?;
         self.items += 500;
         self.copy(writer, TOP.key).await?;
-        if let Some(excess) = self.excess(writer, TOP.key).await? {
-            self.cluster.violation("a writer frees its removed increments at once", excess);
-        }
+        let excess = self.excess(writer, TOP.key).await?;
+        require_none(&self.cluster, excess, "a writer frees its removed increments at once");
         self.cluster.join_sides();
         all_settled(&self.cluster, &self.cluster.running()).await;
         self.cluster.converge(QUIET_BOUND).await;
@@ -228,7 +214,7 @@ impl Run {
             sleep(5 * SECOND).await;
             let mut found = Vec::new();
             for key in keys {
-                for owner in self.owners_of(key) {
+                for owner in self.cluster.owners_of(key) {
                     found.extend(
                         self.excess(owner, key).await.unwrap_or_else(|error| Some(format!("{key}: {error}"))),
                     );

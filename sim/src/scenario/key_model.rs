@@ -56,7 +56,7 @@ impl KeyModel {
     /// Changes `count` random keys, with pauses of up to `pause_ms_max` milliseconds.
     pub(super) async fn change_some(&self, count: usize, pause_ms_max: u64, rng: &mut SmallRng) {
         for _ in 0..count {
-            sleep(Duration::from_millis(rng.random_range(0..=pause_ms_max))).await;
+            sleep(rng.millis(0..=pause_ms_max)).await;
             self.change(rng.random_range(self.keys()), rng.random_ratio(1, 3)).await;
         }
     }

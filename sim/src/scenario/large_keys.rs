@@ -11,10 +11,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "large-keys",
     summary: "a change of a large collection at Quorum or All moves few bytes, also with writers at all nodes, and \
               a quorum read sees it although replication to the reader is slow or cut",
-    nodes_default: 3,
-    nodes_min: 3,
     evidence: &[WRITE],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(3, |world, nodes| Box::pin(script(world, nodes)))
 };
 
 /// A key of this many members takes over 100 kB to send. The cost of a change does not depend on it.
@@ -25,8 +23,7 @@ const CHANGE_BYTES_BOUND: u64 = 1_000;
 /// The most that a read may cost when it fetches one missing change from another owner.
 const COMPARISON_BYTES_BOUND: u64 = 40_000;
 /// A link that a quorum write and the next quorum read overtake.
-const SLOW: LinkFaults = LinkFaults { latency_ms: 60, ..LinkFaults::NONE };
-const SECOND: Duration = Duration::from_secs(1);
+const SLOW: LinkFaults = LinkFaults::latency(60);
 const TYPES: [ValueType; 5] =
     [ValueType::Set, ValueType::Map, ValueType::SortedSet, ValueType::List, ValueType::Stream];
 
@@ -34,17 +31,14 @@ async fn script(world: World, nodes: usize) -> Figures {
     // Sync sends a key that one side has not changed recently whole, which is not what this scenario measures.
     let tuning = Tuning { sync_interval: 60 * SECOND, ..Tuning::default() };
     let cluster = Cluster::new(world, nodes, tuning, Writers::Anyone);
-    cluster.add_stores(|_, node| node);
+    cluster.stop_watching();
     start_settled(&cluster).await;
     sleep(cluster.tuning().sync_interval).await;
     let mut clients = Clients { cluster: &cluster, next_member: 0 };
-    if let Err(error) = clients.check().await {
-        cluster.violation("a healthy cluster serves its clients", error.to_string());
-    }
+    require_ok(&cluster, clients.check().await, SERVES_CLIENTS);
     let acked_writes = clients.next_member;
     cluster.heal();
-    cluster.end().await;
-    Figures { acked_writes, ..Figures::default() }
+    Figures { acked_writes, ..end(&cluster).await }
 }
 
 struct Clients<'a> {
@@ -60,14 +54,12 @@ impl Clients<'_> {
                 self.check_bytes(value_type, level).await?;
             }
         }
-        let mut nodes = Vec::from_iter(0..self.cluster.len());
-        nodes.shuffle(&mut self.cluster.world().rng("large keys"));
+        let nodes = shuffled_nodes(self.cluster, &mut self.cluster.world().rng("large keys"));
         let (writer, reader) = (nodes[0], nodes[1]);
         self.cluster.cut(Cut::BothWays, &[writer], &[reader]);
         let bytes = self.check_read(writer, reader).await?;
-        require(self.cluster, bytes < COMPARISON_BYTES_BOUND, "only the parts that differ are sent", || {
-            format!("a read took {bytes} bytes")
-        });
+        let rule = "only the parts that differ are sent";
+        ensure!(self.cluster, bytes < COMPARISON_BYTES_BOUND, rule, "a read took {bytes} bytes");
         self.cluster.join_sides();
         sleep(10 * SECOND).await;
         self.cluster.slow_down(writer, reader, Some(SLOW));
@@ -145,7 +137,7 @@ impl Clients<'_> {
     }
 
     fn cache(&self, node: usize, level: Consistency) -> Result<Cache, CacheError> {
-        Ok(self.cluster.cache(node).ok_or(CacheError::Closed)?.with(level))
+        Ok(self.cluster.try_cache(node)?.with(level))
     }
 
     fn take(&mut self, members: u64) -> Range<u64> {

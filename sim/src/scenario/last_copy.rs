@@ -9,20 +9,16 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "last-copy",
     summary: "the only owner that holds a quorum write is isolated while slots move: no read reports the \
               key as missing",
-    nodes_default: 5,
-    nodes_min: 5,
     evidence: &[QUORUM_WRITE, NO_QUORUM, MOVED_SLOTS],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(5, |world, nodes| Box::pin(script(world, nodes)))
 };
 
 pub(super) const EVICTED: Scenario = Scenario {
     name: "evicted-copy",
     summary: "all owners but one have evicted a quorum write, and that one is isolated: reads return the \
               whole value or miss",
-    nodes_default: 3,
-    nodes_min: 3,
     evidence: &[EVICTION, QUORUM_READ],
-    script: |world, nodes| Box::pin(evicted_script(world, nodes)),
+    ..Scenario::on(3, |world, nodes| Box::pin(evicted_script(world, nodes)))
 };
 
 /// The keys are numerous and large enough that handing them over takes longer than agreeing on the
@@ -43,14 +39,11 @@ async fn script(world: World, nodes: usize) -> Figures {
     // A long sync interval keeps sync from repairing the missing entries.
     let tuning = Tuning { sync_interval: Duration::from_secs(60), ..Tuning::default() };
     let cluster = draw_cluster_tuned(&world, nodes, &tuning);
-    cluster.start_all().await;
-    let all: Vec<usize> = (0..nodes).collect();
-    all_count(&cluster, &all).await;
+    start_counting(&cluster).await;
     // No packet loss, which would only slow the run down.
     let latency_ms = rng.random_range(20..=80);
-    world.network().set_faults(LinkFaults { latency_ms, ..LinkFaults::NONE });
-    let mut shuffled = all;
-    shuffled.shuffle(&mut rng);
+    world.network().set_faults(LinkFaults::latency(latency_ms));
+    let shuffled = shuffled_nodes(&cluster, &mut rng);
     let (ignorant, holders) = shuffled.split_at((nodes - 1) / 2);
     let holder = holders[0];
     let mut tally = QuorumTally::default();
@@ -58,7 +51,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     cluster.cut(Cut::BothWays, ignorant, holders);
     let written = write(&cluster, holder, &mut tally).await;
     cluster.join_sides();
-    sleep(Duration::from_millis(rng.random_range(0..500))).await;
+    sleep(rng.millis(0..500)).await;
     // Fewer than half of the nodes crash. Each crashes when the previous one has rejoined but still lacks
     // nearly all data.
     for (lost, forgetful) in holders[1..].iter().take((nodes - 1) / 2).enumerate() {
@@ -67,8 +60,9 @@ async fn script(world: World, nodes: usize) -> Figures {
         }
         let before = latest(&cluster);
         cluster.crash(*forgetful);
-        sleep(Duration::from_millis(rng.random_range(0..100))).await;
-        let changed = tokio::join!(start(&cluster, *forgetful), await_change(&cluster, before)).1;
+        sleep(rng.millis(0..100)).await;
+        let change = poll_until(CHANGE_BOUND, Duration::from_millis(1), || latest(&cluster) > before);
+        let changed = tokio::join!(start(&cluster, *forgetful), change).1;
         if !changed {
             break;
         }
@@ -82,26 +76,22 @@ async fn script(world: World, nodes: usize) -> Figures {
     all_resumed(&cluster, &cluster.running()).await;
     let refused = tally.refused;
     check(&cluster, &written, &mut tally).await;
-    if tally.refused > refused {
-        world.violation("healthy nodes reach quorums", format!("{} reads", tally.refused - refused));
-    }
+    let rule = "healthy nodes reach quorums";
+    ensure!(&cluster, tally.refused <= refused, rule, "{} reads", tally.refused - refused);
     let configurations = latest(&cluster).map_or(0, |latest| latest.number);
-    cluster.end().await;
-    Figures { quorum: tally, configurations, ..Figures::default() }
+    Figures { quorum: tally, configurations, ..end(&cluster).await }
 }
 
 async fn evicted_script(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("events");
     let cluster = draw_cluster(&world, nodes);
-    let mut all: Vec<usize> = (0..nodes).collect();
-    all.shuffle(&mut rng);
+    let all = shuffled_nodes(&cluster, &mut rng);
     let (ignorant, holders) = all.split_at((nodes - 1) / 2);
     for small in &holders[1..] {
         let bytes = Some((VALUE_BYTES * rng.random_range(KEYS / 4..KEYS)) as u64);
         cluster.limit_memory(*small, MemoryLimit { bytes, policy: EvictionPolicy::AllKeysLru });
     }
-    cluster.start_all().await;
-    all_count(&cluster, &all).await;
+    start_counting(&cluster).await;
     let mut quorum = QuorumTally::default();
     let all_had_first = add(&cluster, holders[0], FIRST, Consistency::All).await;
     cluster.cut(Cut::BothWays, ignorant, holders);
@@ -111,14 +101,12 @@ async fn evicted_script(world: World, nodes: usize) -> Figures {
     }
     cluster.join_sides();
     cluster.isolate(holders[0]);
-    sleep(Duration::from_millis(rng.random_range(0..15_000))).await;
+    sleep(rng.millis(0..15_000)).await;
     check(&cluster, &written, &mut quorum).await;
     cluster.join_sides();
-    sleep(Duration::from_millis(rng.random_range(0..5_000))).await;
+    sleep(rng.millis(0..5_000)).await;
     check(&cluster, &written, &mut quorum).await;
-    let evicted = cluster.evicted();
-    cluster.end().await;
-    Figures { quorum, evicted, ..Figures::default() }
+    Figures { quorum, ..end(&cluster).await }
 }
 
 /// Adds a member to the set on a node. Returns whether the write was acknowledged at `level`.
@@ -149,22 +137,13 @@ fn latest(cluster: &Cluster) -> Option<RingEpoch> {
     cluster.engines().filter_map(|engine| Some(engine.configuration()?.epoch())).max()
 }
 
-/// Waits up to `CHANGE_BOUND` for a configuration later than `before`, and returns whether there is one.
-async fn await_change(cluster: &Cluster, before: Option<RingEpoch>) -> bool {
-    let until = Instant::now() + CHANGE_BOUND;
-    while latest(cluster) <= before && Instant::now() < until {
-        sleep(Duration::from_millis(1)).await;
-    }
-    latest(cluster) > before
-}
-
 /// Writes all keys concurrently on a node. Returns the writes that a quorum acknowledged.
 async fn write(cluster: &Cluster, node: usize, tally: &mut QuorumTally) -> Written {
     let mut writes = JoinSet::new();
     for number in 0..KEYS {
         let Some(cache) = cluster.cache(node) else { break };
-        let (key, value) = (format!("copied-{number}"), Bytes::from(format!("{number:.<VALUE_BYTES$}")));
-        cluster.ledger().lock().issue(key.as_bytes(), &value);
+        let key = format!("copied-{number}");
+        let value = issue(cluster, &key, format!("{number:.<VALUE_BYTES$}"));
         writes.spawn(async move {
             let written = cache.with(Consistency::Quorum).set(key.clone(), value.clone()).await;
             (key, value, written)
@@ -182,8 +161,7 @@ async fn write(cluster: &Cluster, node: usize, tally: &mut QuorumTally) -> Writt
 /// Reads all written keys with a quorum on every node, and checks the reads that succeed.
 async fn check(cluster: &Cluster, written: &Written, tally: &mut QuorumTally) {
     for node in cluster.running() {
-        let Some(cache) = cluster.cache(node) else { continue };
-        let cache = cache.with(Consistency::Quorum);
+        let Some(cache) = cluster.quorum_cache(node) else { continue };
         let mut reads = JoinSet::new();
         for (key, value) in written.clone() {
             let cache = cache.clone();

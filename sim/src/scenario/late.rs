@@ -7,10 +7,8 @@ use crate::harness::prelude::*;
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "late-values",
     summary: "values are delayed until after their keys were deleted and the tombstones collected",
-    nodes_default: 4,
-    nodes_min: 4,
     evidence: &[WRITE, COLLECTED_TOMBSTONE],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(4, |world, nodes| Box::pin(script(world, nodes)))
 };
 
 /// Time after which nodes exchange their progress steadily.
@@ -55,17 +53,14 @@ async fn script(world: World, nodes: usize) -> Figures {
     cluster.check_outcome();
     cluster.forget_the_dead(FORGET_BOUND).await;
     cluster.check_outcome();
-    let removed = cluster.removals();
-    cluster.end().await;
     let converged_after_s = converged.map(|took| took.as_secs_f64());
-    Figures { acked_writes, removed, converged_after_s, ..Figures::default() }
+    Figures { acked_writes, converged_after_s, ..end(&cluster).await }
 }
 
 /// One node writes keys that take long to reach a second node, and a third node deletes them as soon as it
 /// receives them.
 async fn delete_what_is_under_way(cluster: &Cluster, rng: &mut SmallRng, round: usize, evicts: bool) -> u64 {
-    let mut nodes: Vec<usize> = (0..cluster.len()).collect();
-    nodes.shuffle(rng);
+    let nodes = shuffled_nodes(cluster, rng);
     let [writer, witness, late, deleter] = [nodes[0], nodes[1], nodes[2], nodes[3]];
     // An evicting node keeps little record of the writes that it has seen, so a late value could revive a key
     // even while its writer is alive.
@@ -103,7 +98,7 @@ async fn slow_down(cluster: &Cluster, from: usize, to: usize, longest: Duration)
     let mut latency = Duration::ZERO;
     while latency < longest {
         latency = (latency + SLOWER.0).min(longest);
-        let faults = LinkFaults { latency_ms: latency.as_millis() as u64, ..LinkFaults::NONE };
+        let faults = LinkFaults::latency(latency.as_millis() as u64);
         cluster.slow_down(from, to, Some(faults));
         pass(cluster, SLOWER.1).await;
     }
@@ -111,10 +106,10 @@ async fn slow_down(cluster: &Cluster, from: usize, to: usize, longest: Duration)
 
 /// Crashes a node after a short delay, removes all partitions, and restarts the node empty.
 async fn replace(cluster: &Cluster, rng: &mut SmallRng, node: usize) {
-    sleep(Duration::from_millis(rng.random_range(50..500))).await;
+    sleep(rng.millis(50..500)).await;
     cluster.crash(node);
     cluster.join_sides();
-    sleep(Duration::from_millis(rng.random_range(0..1_000))).await;
+    sleep(rng.millis(0..1_000)).await;
     start(cluster, node).await;
 }
 

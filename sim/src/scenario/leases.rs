@@ -3,19 +3,17 @@
 use rumour::internals::LocalServer;
 
 use super::locks::{await_ready, leader, play};
-use crate::cluster::{CLOCK_RATE_ERROR, UNLIMITED_PREFIX};
+use crate::cluster::UNLIMITED_PREFIX;
 use crate::harness::prelude::*;
 
 pub(super) const RESTARTS: Scenario = Scenario {
     name: "lease-restarts",
     summary: "a voter lags, all nodes restart in turn, and the leader crashes: a lease is neither shortened nor renewed",
-    nodes_default: 5,
-    nodes_min: 3,
-    evidence: &[],
-    script: |world, nodes_max| {
+    ..Scenario::on(5, |world, nodes_max| {
         let nodes = world.rng("size").random_range(3..=nodes_max);
         Box::pin(play(world, nodes, restarts))
-    },
+    })
+    .down_to(3)
 };
 
 const LEASE: Duration = Duration::from_secs(60);
@@ -63,7 +61,7 @@ impl Lease {
 async fn restarts(cluster: &Cluster, first_leader: usize) -> Option<()> {
     let mut rng = cluster.world().rng("leases");
     let lagging = (first_leader + rng.random_range(1..cluster.len())) % cluster.len();
-    let mut others = Vec::from_iter((0..cluster.len()).filter(|node| *node != lagging));
+    let mut others = cluster.all_but(&[lagging]);
     // All first voters must have started before one is cut off.
     pass(cluster, Duration::from_secs(1)).await;
     cluster.cut(Cut::BothWays, &[lagging], &others);
@@ -77,8 +75,7 @@ async fn restarts(cluster: &Cluster, first_leader: usize) -> Option<()> {
     others.shuffle(&mut rng);
     for node in others.into_iter().chain([lagging]) {
         // The cache's own handover is not the subject here.
-        let _ = cluster.stop(node).await;
-        start(cluster, node).await;
+        Fault::Stop(node).briefly(cluster).await;
         await_ready(cluster, node).await;
         lease.check(cluster, node).await;
     }

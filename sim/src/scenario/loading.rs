@@ -3,24 +3,18 @@
 
 use std::future::ready;
 
-use rumour::{Loaded, MemberState};
-use tokio::task::JoinHandle;
-
-use crate::cluster::LOADED_PREFIX;
 use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "loading",
     summary: "callers load values that change at their source, while nodes with skewed clocks are \
               partitioned and crash",
-    nodes_default: 5,
-    nodes_min: 3,
     evidence: &[
         Evidence::new("a load", |report| report.figures.loads > 0),
         Evidence::new("a load that was overtaken", |report| report.figures.loads_overtaken > 0),
         Evidence::new("a stale value that was served", |report| report.figures.stale_values > 0),
     ],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(5, |world, nodes| Box::pin(script(world, nodes))).down_to(3)
 };
 
 const KEYS: usize = 5;
@@ -72,30 +66,29 @@ async fn script(world: World, nodes: usize) -> Figures {
     sleep(Duration::from_secs(2)).await;
     draw_links(&world);
     let client = Loader { cluster: cluster.clone(), source: Arc::default() };
-    let clients: Vec<JoinHandle<()>> = (0..CLIENTS)
-        .map(|number| tokio::spawn(client.clone().work(world.rng(&format!("client {number}")))))
-        .collect();
+    let spawn = |number| tokio::spawn(client.clone().work(world.rng(&format!("client {number}"))));
+    let clients = Vec::from_iter((0..CLIENTS).map(spawn));
     // A crashed node may lose the delete that marks a value as outdated.
     let crashes = rng.random_ratio(1, 3);
     world.parameter("crashes", crashes);
     for _ in 0..rng.random_range(1..=3) {
-        pass(&cluster, Duration::from_millis(rng.random_range(500..20_000))).await;
+        pass(&cluster, rng.millis(500..20_000)).await;
         if crashes {
-            client.crash_one(&mut rng).await;
+            client.source.lock().lost = true;
+            crash_one(&cluster, &mut rng).await;
         } else {
             cut_for_a_while(&cluster, &mut rng, Duration::from_secs(20)).await;
         }
     }
-    pass(&cluster, Duration::from_millis(rng.random_range(500..20_000))).await;
+    pass(&cluster, rng.millis(500..20_000)).await;
     if !crashes {
         // End with a partition, so that the last operations of both sides are merged and no later write masks
         // the result.
-        let mut shuffled: Vec<usize> = (0..nodes).collect();
-        shuffled.shuffle(&mut rng);
+        let shuffled = shuffled_nodes(&cluster, &mut rng);
         let (left, right) = shuffled.split_at(nodes / 2);
         cluster.cut(Cut::BothWays, left, right);
         client.source.lock().lasts = true;
-        pass(&cluster, Duration::from_millis(rng.random_range(1_000..8_000))).await;
+        pass(&cluster, rng.millis(1_000..8_000)).await;
     }
     client.source.lock().ends = true;
     await_tasks(clients).await;
@@ -108,19 +101,13 @@ async fn script(world: World, nodes: usize) -> Figures {
     // A node that has not reconnected yet would lose its only reachable owner in the next partition.
     pass(&cluster, SPREAD_BOUND).await;
     client.ask_while_views_differ().await;
-    let (loads, loads_overtaken) = {
-        let source = client.source.lock();
-        (source.loads, source.overtaken)
-    };
-    let stale =
-        |node: usize| cluster.cache(node).map_or(0, |cache| cache.namespace(LOADED_PREFIX).stats().stale);
-    let stale_values = cluster.running().into_iter().map(stale).sum();
+    let Source { loads, overtaken: loads_overtaken, .. } = *client.source.lock();
+    let stale_values = cluster.caches().map(|cache| cache.namespace(LOADED_PREFIX).stats().stale).sum();
     // With one owner, the keys of a crashed node cannot be read at all.
     if cluster.owners() > 1 {
         client.crash_during_loads().await;
     }
-    cluster.end().await;
-    Figures { loads, loads_overtaken, stale_values, ..Figures::default() }
+    Figures { loads, loads_overtaken, stale_values, ..end(&cluster).await }
 }
 
 fn name(key: usize) -> String {
@@ -136,7 +123,7 @@ fn version(value: &[u8]) -> u64 {
 impl Loader {
     async fn work(self, mut rng: SmallRng) {
         while !self.source.lock().ends {
-            sleep(Duration::from_millis(rng.random_range(1..400))).await;
+            sleep(rng.millis(1..400)).await;
             let key = rng.random_range(0..KEYS);
             let Some(&node) = self.cluster.running().choose(&mut rng) else { continue };
             let Some(cache) = self.cluster.cache(node) else { continue };
@@ -176,8 +163,8 @@ impl Loader {
     }
 
     async fn get(&self, cache: &Cache, key: usize, rng: &mut SmallRng) -> Option<Bytes> {
-        let pauses = [0, 1].map(|_| Duration::from_millis(rng.random_range(0..300)));
-        let (fails, ttl) = (rng.random_ratio(1, 5), Duration::from_millis(rng.random_range(200..5_000)));
+        let pauses = [0, 1].map(|_| rng.millis(0..300));
+        let (fails, ttl) = (rng.random_ratio(1, 5), rng.millis(200..5_000));
         let (fails, ttl) = if key == STEADY_KEY { (false, ttl / 10) } else { (fails, ttl) };
         let ttl = if self.source.lock().lasts { LASTING } else { ttl };
         let load = async || {
@@ -185,18 +172,17 @@ impl Loader {
             sleep(pauses[0]).await;
             let version = self.source.lock().versions.get(&key).copied().unwrap_or(0);
             sleep(pauses[1]).await;
-            let value = Bytes::from(format!("{} version {version} load {number}", name(key)));
-            self.cluster.ledger().lock().issue(name(key).as_bytes(), &value);
+            let value =
+                issue(&self.cluster, name(key), format!("{} version {version} load {number}", name(key)));
             let mut source = self.source.lock();
             source.under_way.remove(&number);
             source.overtaken += u64::from(source.versions.get(&key).is_some_and(|now| *now > version));
             if fails { Err("the source is down") } else { Ok(Loaded::from(value).ttl(ttl)) }
         };
         let got = timeout(ANSWER_BOUND, cache.get_with(name(key), load)).await;
-        if got.is_err() {
-            let detail = format!("{} at {}: not within {ANSWER_BOUND:?}", name(key), cache.engine().node());
-            self.cluster.violation("every load request is answered", detail);
-        }
+        require(&self.cluster, got.is_ok(), "every load request is answered", || {
+            format!("{} at {}: not within {ANSWER_BOUND:?}", name(key), cache.engine().node())
+        });
         got.ok()?.ok()?
     }
 
@@ -224,13 +210,6 @@ impl Loader {
         number
     }
 
-    async fn crash_one(&self, rng: &mut SmallRng) {
-        let Some(&node) = self.cluster.running().choose(rng) else { return };
-        self.source.lock().lost = true;
-        crash_for(&self.cluster, node, Duration::from_millis(rng.random_range(0..15_000))).await;
-        self.cluster.wait_until_serving(node).await;
-    }
-
     /// Reads a key that never changes, with a load that never fails.
     async fn get_lasting(&self, cache: &Cache, key: usize) -> Result<Option<Bytes>, CacheError> {
         let value = issue(&self.cluster, name(key), format!("{} for good", name(key)));
@@ -252,7 +231,7 @@ impl Loader {
         self.cluster.cut(Cut::BothWays, &[0], &[1]);
         let mut reads = JoinSet::new();
         for key in KEYS + 1..=3 * KEYS {
-            for cache in self.cluster.running().into_iter().filter_map(|node| self.cluster.cache(node)) {
+            for cache in self.cluster.caches() {
                 let client = self.clone();
                 reads.spawn(async move {
                     let got = timeout(ANSWER_BOUND, client.get_lasting(&cache, key)).await;
@@ -296,8 +275,7 @@ impl Loader {
         sleep(Duration::from_secs(1)).await;
         self.cluster.crash(victim);
         drop(endless);
-        let caches =
-            Vec::from_iter(self.cluster.running().into_iter().filter_map(|node| self.cluster.cache(node)));
+        let caches = Vec::from_iter(self.cluster.caches());
         for key in abandoned {
             for cache in &caches {
                 let (client, cache) = (self.clone(), cache.clone());
@@ -313,7 +291,7 @@ impl Loader {
         eventually(&self.cluster, "a crashed node is suspected", ANSWER_BOUND, || ready(trusting())).await;
         match timeout(TAKEOVER_BOUND, reads.join_all()).await {
             Ok(replies) if replies.iter().all(|reply| matches!(reply, Ok(Some(_)))) => {}
-            replies => self.cluster.world().violation(RULE, format!("{}: {replies:?}", node_name(victim))),
+            replies => self.cluster.violation(RULE, format!("{}: {replies:?}", node_name(victim))),
         }
     }
 

@@ -1,59 +1,44 @@
 //! Locks and strong keys under faults that aim at the lock group.
 
-use rumour::LockError;
 use rumour::locks::Guard;
 use rumour::status::LockStatus;
 
-use crate::cluster::LEASE_LIMIT;
 use crate::harness::prelude::*;
 use crate::workload::LockClients;
 
 pub(super) const FAULTS: Scenario = Scenario {
     name: "locks",
     summary: "founders race, and voters die or are cut off, also during voter changes and recoveries",
-    nodes_default: 7,
-    nodes_min: 1,
     evidence: &[Evidence { what: "a granted lock", met: |report| report.figures.locks.grants > 0 }],
-    script: |world, nodes| Box::pin(under_faults(world, nodes)),
+    ..Scenario::on(7, |world, nodes| Box::pin(under_faults(world, nodes))).down_to(1)
 };
 
 pub(super) const RESTARTS: Scenario = Scenario {
     name: "lock-restarts",
     summary: "nodes restart in turn, the leader crashes, and another voter dies while it is replaced: no lock is lost",
-    nodes_default: 5,
-    nodes_min: 3,
     evidence: FAULTS.evidence,
-    script: |world, nodes| Box::pin(restarts(world, nodes)),
+    ..Scenario::on(5, |world, nodes| Box::pin(restarts(world, nodes))).down_to(3)
 };
 
 pub(super) const FORGETFUL_VOTER: Scenario = Scenario {
     name: "forgetful-voter",
     summary: "the only follower that has a change restarts, and the leader is cut off: no read misses the change",
-    nodes_default: 3,
-    nodes_min: 3,
-    evidence: &[],
-    script: |world, _| Box::pin(play(world, 3, forgetful_voter)),
+    ..Scenario::on(3, |world, _| Box::pin(play(world, 3, forgetful_voter)))
 };
 
 pub(super) const LOST_SESSION: Scenario = Scenario {
     name: "lost-session",
     summary: "the reply to a change is lost, and then most voters die: the change is not reported as refused",
-    nodes_default: 7,
-    nodes_min: 7,
-    evidence: &[],
-    script: |world, _| Box::pin(play(world, 7, lost_session)),
+    ..Scenario::on(7, |world, _| Box::pin(play(world, 7, lost_session)))
 };
 
 pub(super) const IDLE: Scenario = Scenario {
     name: "idle-locks",
     summary: "a group of one to three voters is idle: it keeps its leader, and then serves without delay",
-    nodes_default: 3,
-    nodes_min: 3,
-    evidence: &[],
-    script: |world, _| {
+    ..Scenario::on(3, |world, _| {
         let nodes = world.rng("size").random_range(1..=3);
         Box::pin(play(world, nodes, idle))
-    },
+    })
 };
 
 const FAILOVER_BOUND: Duration = Duration::from_secs(3);
@@ -64,8 +49,7 @@ async fn form(world: &World, nodes: usize) -> Cluster {
     let cluster = draw_cluster_tuned(world, nodes, &Tuning { rebalance_after, ..Tuning::default() });
     cluster.use_locks();
     skew_clocks(&cluster, &mut world.rng("clocks"));
-    cluster.start_all().await;
-    all_settled(&cluster, &cluster.running()).await;
+    start_settled(&cluster).await;
     cluster
 }
 
@@ -83,16 +67,8 @@ pub(super) fn leader(cluster: &Cluster) -> Option<usize> {
 
 /// Returns whether a node may stop. The nodes that have forgotten the cluster must remain too few to found another.
 fn may_lose(cluster: &Cluster, node: usize) -> bool {
-    let remembers = |other: &usize| {
-        *other != node && cluster.engine(*other).is_some_and(|engine| engine.configuration().is_some())
-    };
+    let remembers = |other: &usize| *other != node && cluster.configuration_at(*other).is_some();
     cluster.len() - cluster.running().into_iter().filter(remembers).count() <= cluster.len() / 2
-}
-
-async fn start_stopped(cluster: &Cluster) {
-    for node in (0..cluster.len()).filter(|node| !cluster.running().contains(node)) {
-        start(cluster, node).await;
-    }
 }
 
 async fn under_faults(world: World, nodes_max: usize) -> Figures {
@@ -113,7 +89,7 @@ async fn under_faults(world: World, nodes_max: usize) -> Figures {
     }
     pass(&cluster, Duration::from_secs(rng.random_range(0..15))).await;
     cluster.heal();
-    start_stopped(&cluster).await;
+    start_each(&cluster, &cluster.stopped()).await;
     all_count(&cluster, &cluster.running()).await;
     clients.check_progress().await;
     finish(&cluster, clients).await
@@ -121,8 +97,7 @@ async fn under_faults(world: World, nodes_max: usize) -> Figures {
 
 async fn finish(cluster: &Cluster, clients: LockClients) -> Figures {
     let locks = clients.stop().await;
-    cluster.end().await;
-    Figures { acked_writes: locks.commits, locks, ..Figures::default() }
+    Figures { acked_writes: locks.commits, locks, ..end(cluster).await }
 }
 
 /// Waits for a random time, or until the voters change or a new generation begins.
@@ -136,7 +111,7 @@ async fn await_moment(cluster: &Cluster, rng: &mut SmallRng) {
         && generation(cluster) == before
         && statuses(cluster).all(|status| status.next_voters.is_none())
     {
-        sleep(Duration::from_millis(rng.random_range(1..20))).await;
+        sleep(rng.millis(1..20)).await;
     }
     cluster.inspect();
 }
@@ -154,54 +129,41 @@ async fn strike(cluster: &Cluster, rng: &mut SmallRng) {
                 }
             }
             if rng.random() {
-                start_stopped(cluster).await;
+                start_each(cluster, &cluster.stopped()).await;
             }
         }
         // A node that cannot hand over its data still stops.
         5 if may_lose(cluster, victim) => _ = cluster.stop(victim).await,
-        6..9 => start_stopped(cluster).await,
+        6..9 => start_each(cluster, &cluster.stopped()).await,
         9..12 if !nodes.is_empty() => {
             let (with, against) = nodes.split_at(rng.random_range(0..nodes.len()));
             cluster.join_sides();
-            cluster.cut(
-                if rng.random() { Cut::BothWays } else { Cut::OneWay },
-                &[with, &[victim]].concat(),
-                against,
-            );
+            let cut = if rng.random() { Cut::BothWays } else { Cut::OneWay };
+            cluster.cut(cut, &[with, &[victim]].concat(), against);
         }
         12 => cluster.stall(victim),
         // Requests arrive, and their replies are late or lost.
         13 | 14 => nodes.iter().take(rng.random_range(1..=4)).for_each(|node| {
-            let faults = LinkFaults { latency_ms: rng.random_range(100..4_000), ..LinkFaults::NONE };
+            let faults = LinkFaults::latency(rng.random_range(100..4_000));
             cluster.slow_down(victim, *node, Some(faults));
         }),
         15 => {
             cluster.running().into_iter().for_each(|node| cluster.crash(node));
             cluster.heal();
-            start_stopped(cluster).await;
+            start_each(cluster, &cluster.stopped()).await;
         }
         _ => cluster.heal(),
     }
 }
 
 pub(super) async fn await_ready(cluster: &Cluster, node: usize) {
-    let amiss = || {
-        std::future::ready(
-            cluster.engine(node).and_then(|engine| Some(engine.check_ready().err()?.to_string())),
-        )
-    };
+    let amiss = async || Some(cluster.engine(node)?.check_ready().err()?.to_string());
     eventually(cluster, "a restarted node becomes ready", READY_BOUND, amiss).await;
 }
 
 async fn lock_at(cluster: &Cluster, node: usize) -> Option<Guard> {
     let granted = cluster.cache(node)?.lock(format!("kept by {node}")).wait(READY_BOUND).await;
-    granted
-        .inspect_err(|error| cluster.world().violation("a healed cluster grants locks", error.to_string()))
-        .ok()
-}
-
-fn set_latency(cluster: &Cluster, latency_ms: u64) {
-    cluster.world().network().set_faults(LinkFaults { latency_ms, jitter_ms: 0, ..LinkFaults::NONE });
+    granted.inspect_err(|error| cluster.violation("a healed cluster grants locks", error.to_string())).ok()
 }
 
 /// Checks that a lock passes from one follower to another within two round trips.
@@ -210,7 +172,7 @@ async fn check_handover(cluster: &Cluster) {
     // Timers round each hop up.
     const BOUND: Duration = Duration::from_millis(4 * (LATENCY_MS + 2));
     drop(lock_at(cluster, 0).await);
-    set_latency(cluster, LATENCY_MS);
+    cluster.world().network().set_faults(LinkFaults::latency(LATENCY_MS));
     let caches = [1, 2].map(|step| cluster.cache((leader(cluster).unwrap_or(0) + step) % cluster.len()));
     let [Some(holder), Some(waiter)] = caches else { return };
     let (guard, waiting) = (holder.lock("handed").await, tokio::spawn(waiter.lock("handed").into_future()));
@@ -219,9 +181,7 @@ async fn check_handover(cluster: &Cluster) {
     drop(guard);
     let (granted, took) = (waiting.await, began.elapsed());
     let is_soon = matches!(granted, Ok(Ok(_))) && took <= BOUND;
-    require(cluster, is_soon, "a lock passes on within two round trips", || {
-        format!("{granted:?} after {took:?}")
-    });
+    ensure!(cluster, is_soon, "a lock passes on within two round trips", "{granted:?} after {took:?}");
     cluster.heal();
 }
 
@@ -234,16 +194,13 @@ async fn restarts(world: World, nodes_max: usize) -> Figures {
     let clients = LockClients::start(&cluster, 2);
     let is_kept = |guard: Option<Guard>, when: &str| {
         let is_held = guard.is_some_and(|guard| guard.is_held());
-        require(&cluster, is_held, "no lock is lost while a majority runs", || {
-            format!("{when}: {:?}", clients.tally())
-        });
+        ensure!(&cluster, is_held, "no lock is lost while a majority runs", "{when}: {:?}", clients.tally());
     };
 
     for node in 0..nodes {
         let guard = lock_at(&cluster, (node + 1) % nodes).await;
         // The cache's own handover is not the subject here.
-        let _ = cluster.stop(node).await;
-        start(&cluster, node).await;
+        Fault::Stop(node).briefly(&cluster).await;
         await_ready(&cluster, node).await;
         is_kept(guard, "in a rolling restart");
     }
@@ -267,28 +224,23 @@ async fn restarts(world: World, nodes_max: usize) -> Figures {
         }
         let (granted, took) = (cache.lock("after the crash").await, began.elapsed());
         let is_soon = granted.is_ok() && took <= FAILOVER_BOUND;
-        require(&cluster, is_soon, "service resumes soon after the leader crashes", || {
-            format!("{granted:?} after {took:?}")
-        });
+        let rule = "service resumes soon after the leader crashes";
+        ensure!(&cluster, is_soon, rule, "{granted:?} after {took:?}");
     }
     start(&cluster, crashed).await;
     // A second voter dies while the first is being replaced.
     let is_replacing = |status: LockStatus| {
         status.next_voters.iter().flatten().any(|voter| voter.as_str() == node_name(crashed))
     };
-    let deadline = Instant::now() + READY_BOUND;
-    while !statuses(&cluster).any(is_replacing) && Instant::now() < deadline {
-        sleep(Duration::from_millis(1)).await;
-    }
+    poll_until(READY_BOUND, Duration::from_millis(1), || statuses(&cluster).any(is_replacing)).await;
     is_kept(guard, "when the leader crashed");
     cluster.crash((crashed + 2) % nodes);
-    start_stopped(&cluster).await;
+    start_each(&cluster, &cluster.stopped()).await;
     all_count(&cluster, &cluster.running()).await;
     clients.check_progress().await;
     let losses = clients.tally().incomplete_recoveries;
-    require(&cluster, losses == 0, "recovery is complete while half of the voters survive", || {
-        format!("{losses} were not")
-    });
+    let rule = "recovery is complete while half of the voters survive";
+    ensure!(&cluster, losses == 0, rule, "{losses} were not");
     finish(&cluster, clients).await
 }
 
@@ -301,13 +253,11 @@ pub(super) async fn play(
     let (began, cluster) = (Instant::now(), form(&world, nodes).await);
     drop(lock_at(&cluster, 0).await);
     let took = began.elapsed();
-    require(&cluster, took >= LEASE_LIMIT, "a new group waits out earlier leases", || format!("{took:?}"));
+    ensure!(&cluster, took >= LEASE_LIMIT, "a new group waits out earlier leases", "{took:?}");
     let is_played = async { steps(&cluster, leader(&cluster)?).await }.await.is_some();
-    require(&cluster, is_played, "a group with a majority serves registers", || {
-        format!("{:?}", statuses(&cluster).next())
-    });
-    cluster.end().await;
-    Figures::default()
+    let rule = "a group with a majority serves registers";
+    ensure!(&cluster, is_played, rule, "{:?}", statuses(&cluster).next());
+    end(&cluster).await
 }
 
 async fn idle(cluster: &Cluster, first_leader: usize) -> Option<()> {
@@ -316,10 +266,9 @@ async fn idle(cluster: &Cluster, first_leader: usize) -> Option<()> {
     pass(cluster, Duration::from_secs(30)).await;
     let is_same =
         leader(cluster) == Some(first_leader) && statuses(cluster).all(|status| status.generation == 1);
-    require(cluster, is_same, "an idle group keeps its leader and its generation", || {
-        format!("{:?}", Vec::from_iter(statuses(cluster)))
-    });
-    set_latency(cluster, LATENCY_MS);
+    let rule = "an idle group keeps its leader and its generation";
+    ensure!(cluster, is_same, rule, "{:?}", Vec::from_iter(statuses(cluster)));
+    cluster.world().network().set_faults(LinkFaults::latency(LATENCY_MS));
     let (register, began) = (cluster.cache(first_leader)?.register("register"), Instant::now());
     let mut version = 0;
     for _ in 0..CHANGES {
@@ -327,9 +276,7 @@ async fn idle(cluster: &Cluster, first_leader: usize) -> Option<()> {
     }
     // The first change may also have to open a session.
     let (took, bound) = (began.elapsed(), (CHANGES + 2) * Duration::from_millis(2 * (LATENCY_MS + 2)));
-    require(cluster, took <= bound, "a change at the leader takes one round trip", || {
-        format!("{CHANGES} took {took:?}")
-    });
+    ensure!(cluster, took <= bound, "a change at the leader takes one round trip", "{CHANGES} took {took:?}");
     check_waiting_writer(cluster, first_leader).await
 }
 
@@ -340,7 +287,7 @@ async fn check_waiting_writer(cluster: &Cluster, node: usize) -> Option<()> {
     let writer = tokio::spawn(cache.write_lock("shared").into_future());
     sleep(Duration::from_millis(700)).await;
     let late = cache.read_lock("shared").wait(Duration::ZERO).await;
-    require(cluster, late.is_err(), "waiters are served in order", || format!("{late:?}"));
+    ensure!(cluster, late.is_err(), "waiters are served in order", "{late:?}");
     drop((reader, late));
     let guard = writer.await.ok()?.ok()?;
     guard.release().await.ok()
@@ -360,7 +307,7 @@ async fn forgetful_voter(cluster: &Cluster, leader: usize) -> Option<()> {
             cluster.heal();
         }
         if let Ok(read) = register.get().await {
-            require(cluster, read.value.is_some(), "confirmed changes remain", || format!("{read:?}"));
+            ensure!(cluster, read.value.is_some(), "confirmed changes remain", "{read:?}");
             return Some(());
         }
     }
@@ -379,14 +326,12 @@ async fn lost_session(cluster: &Cluster, leader: usize) -> Option<()> {
         let followers = voters.iter().filter(|voter| **voter != leader).rev().take(2);
         followers.chain([&leader]).for_each(|voter| cluster.crash(*voter));
         cluster.heal();
-        start_stopped(cluster).await;
+        start_each(cluster, &cluster.stopped()).await;
     };
     let (changed, ()) = tokio::join!(register.compare_and_set(version, "new"), faults);
     pass(cluster, Duration::from_secs(10)).await;
     let is_stored = register.get().await.ok()?.value? == "new";
     let may_be_stored = matches!(changed, Ok(Some(_)) | Err(LockError::Unconfirmed));
-    require(cluster, may_be_stored || !is_stored, "a refused change has no effect", || {
-        format!("{changed:?}")
-    });
+    ensure!(cluster, may_be_stored || !is_stored, "a refused change has no effect", "{changed:?}");
     Some(())
 }

@@ -7,20 +7,16 @@ pub(super) const REPLACED: Scenario = Scenario {
     name: "replaced-writer",
     summary: "a node writes more than its queues hold while others take over its slots: they receive every \
               write",
-    nodes_default: 4,
-    nodes_min: 4,
     evidence: &[WRITE],
-    script: |world, nodes| Box::pin(replaced(world, nodes)),
+    ..Scenario::on(4, |world, nodes| Box::pin(replaced(world, nodes)))
 };
 
 pub(super) const EARLY: Scenario = Scenario {
     name: "early-writer",
     summary: "an isolated node writes with its clock ahead, returns and stops: it reports an error if peers \
               lack writes",
-    nodes_default: 3,
-    nodes_min: 3,
     evidence: &[WRITE],
-    script: |world, nodes| Box::pin(early(world, nodes)),
+    ..Scenario::on(3, |world, nodes| Box::pin(early(world, nodes)))
 };
 
 pub(super) const LOST: Scenario = Scenario {
@@ -41,12 +37,9 @@ pub(super) const BROKEN_REPAIR: Scenario = Scenario {
 };
 
 const WRITER: usize = 0;
-const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();
 const KEYS: usize = 40;
 /// Time without contact to any peer after which a node trusts its own clock.
 const ALONE_AFTER: Duration = Duration::from_secs(310);
-/// Maximum time until the other nodes serve the written values.
-const SPREAD_BOUND: Duration = Duration::from_secs(90);
 
 async fn replaced(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("events");
@@ -55,17 +48,16 @@ async fn replaced(world: World, nodes: usize) -> Figures {
         rebalance_after: Duration::from_secs(2),
         ..Tuning::default()
     };
-    let cluster = Cluster::new(world.clone().with_replicas(OWNERS), nodes, tuning, Writers::Workload);
+    let cluster = Cluster::new(world.clone().with_replicas(THREE_OWNERS), nodes, tuning, Writers::Workload);
     let others = start_and_cut(&cluster).await;
     let written = write(&cluster).await;
     all_settled(&cluster, &others).await;
-    pass(&cluster, Duration::from_millis(rng.random_range(0..5_000))).await;
-    world.network().set_faults(LinkFaults { latency_ms: rng.random_range(1..=300), ..LinkFaults::NONE });
+    pass(&cluster, rng.millis(0..5_000)).await;
+    world.network().set_faults(LinkFaults::latency(rng.random_range(1..=300)));
     cluster.join_sides();
     let rule = "after a partition both sides hold the union";
-    eventually(&cluster, rule, SPREAD_BOUND, || missing(&cluster, &written)).await;
-    cluster.end().await;
-    Figures { acked_writes: written.len() as u64, ..Figures::default() }
+    eventually(&cluster, rule, CONVERGENCE_BOUND, || missing(&cluster, &written)).await;
+    Figures { acked_writes: written.len() as u64, ..end(&cluster).await }
 }
 
 async fn early(world: World, nodes: usize) -> Figures {
@@ -81,7 +73,7 @@ async fn early(world: World, nodes: usize) -> Figures {
     pass(&cluster, ALONE_AFTER).await;
     let written = write(&cluster).await;
     cluster.heal();
-    pass(&cluster, Duration::from_millis(rng.random_range(0..30_000))).await;
+    pass(&cluster, rng.millis(0..30_000)).await;
     stop_writer(&cluster, &written).await
 }
 
@@ -94,13 +86,11 @@ async fn broken_repair(world: World, nodes: usize) -> Figures {
     let cluster = Cluster::new(world.clone(), nodes, tuning, Writers::Workload);
     start_settled(&cluster).await;
     pass(&cluster, Duration::from_secs(5)).await;
-    world.network().set_faults(LinkFaults { latency_ms: 50, ..LinkFaults::NONE });
+    world.network().set_faults(LinkFaults::latency(50));
     let (meter, written) = (cluster.meter(), write(&cluster).await);
     // The queues have drained by the time that a session compares digests.
-    let until = Instant::now() + SPREAD_BOUND;
-    while meter.read().get(Count::SYNC_REQUESTS) == 0 && Instant::now() < until {
-        sleep(Duration::from_millis(5)).await;
-    }
+    poll_until(CONVERGENCE_BOUND, Duration::from_millis(5), || meter.read().get(Count::SYNC_REQUESTS) > 0)
+        .await;
     cluster.isolate(WRITER);
     pass(&cluster, Duration::from_secs(30)).await;
     stop_writer(&cluster, &written).await
@@ -109,10 +99,9 @@ async fn broken_repair(world: World, nodes: usize) -> Figures {
 async fn stop_writer(cluster: &Cluster, written: &[String]) -> Figures {
     if cluster.stop(WRITER).await.is_ok() {
         let rule = "a node that stops without an error has handed everything over";
-        eventually(cluster, rule, SPREAD_BOUND, || missing(cluster, written)).await;
+        eventually(cluster, rule, CONVERGENCE_BOUND, || missing(cluster, written)).await;
     }
-    cluster.end().await;
-    Figures { acked_writes: written.len() as u64, ..Figures::default() }
+    Figures { acked_writes: written.len() as u64, ..end(cluster).await }
 }
 
 async fn lost(world: World, nodes: usize) -> Figures {
@@ -120,8 +109,7 @@ async fn lost(world: World, nodes: usize) -> Figures {
     let tuning = Tuning { sync_interval: Duration::from_secs(3_600), ..Tuning::default() };
     let cluster = Cluster::new(world.clone(), nodes, tuning, Writers::Workload);
     let heir = nodes - 1;
-    cluster.start_all().await;
-    all_count(&cluster, &cluster.running()).await;
+    start_counting(&cluster).await;
     // Also wait out the sync sessions that follow the start.
     pass(&cluster, Duration::from_secs(5)).await;
     cluster.cut(Cut::BothWays, &[WRITER], &cluster.running()[WRITER + 1..heir]);
@@ -129,23 +117,19 @@ async fn lost(world: World, nodes: usize) -> Figures {
     pass(&cluster, Duration::from_secs(1)).await;
     cluster.crash(WRITER);
     // Wait until the writer is considered down but has not been removed yet.
-    pass(&cluster, Duration::from_millis(world.rng("events").random_range(15_000..25_000))).await;
+    pass(&cluster, world.rng("events").millis(15_000..25_000)).await;
     // The result does not matter, because this node has no writes of its own.
     let _ = cluster.stop(heir).await;
     let rule = "a stopping node forwards the writes of a crashed node";
-    eventually(&cluster, rule, SPREAD_BOUND, || missing(&cluster, &written)).await;
-    cluster.end().await;
-    Figures { acked_writes: written.len() as u64, ..Figures::default() }
+    eventually(&cluster, rule, CONVERGENCE_BOUND, || missing(&cluster, &written)).await;
+    Figures { acked_writes: written.len() as u64, ..end(&cluster).await }
 }
 
 /// Starts all nodes and isolates the writer. Returns the other nodes.
 async fn start_and_cut(cluster: &Cluster) -> Vec<usize> {
-    cluster.start_all().await;
-    let mut others = cluster.running();
-    all_count(cluster, &others).await;
-    others.retain(|node| *node != WRITER);
-    cluster.cut(Cut::BothWays, &[WRITER], &others);
-    others
+    start_counting(cluster).await;
+    cluster.isolate(WRITER);
+    cluster.all_but(&[WRITER])
 }
 
 /// Writes all keys on the writer, and returns those that were acknowledged.

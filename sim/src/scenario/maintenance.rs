@@ -7,10 +7,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "maintenance",
     summary: "a member is down for maintenance while others restart; it keeps its place until maintenance \
               ends",
-    nodes_default: 5,
-    nodes_min: 5,
     evidence: &[Evidence::new("a membership check", |report| report.figures.reads > 0)],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(5, |world, nodes| Box::pin(script(world, nodes)))
 };
 
 const REBALANCE_AFTER: Duration = Duration::from_secs(5);
@@ -28,22 +26,18 @@ async fn script(world: World, nodes: usize) -> Figures {
     start_settled(&cluster).await;
     let away = rng.random_range(0..nodes);
     maintain(&cluster, rng.random_range(0..nodes), away, WINDOW).await;
-    if rng.random() {
-        cluster.crash(away);
-    } else {
-        _ = cluster.stop(away).await;
-    }
+    let fault = if rng.random() { Fault::Crash(away) } else { Fault::Stop(away) };
+    fault.inject(&cluster).await;
     let others = cluster.running();
     let restarted = others[rng.random_range(0..others.len())];
     // With three owners, a second failure is too many. That node could not be filled before the first one
     // returns.
     if cluster.losable() > 1 {
-        cluster.crash(restarted);
-        start(&cluster, restarted).await;
+        Fault::Crash(restarted).briefly(&cluster).await;
     }
     all_count(&cluster, &others).await;
     pass(&cluster, BOUND).await;
-    if let Some(node) = others.iter().find(|node| !lists(&cluster, **node, away)) {
+    if let Some(node) = others.iter().find(|node| !cluster.lists(**node, away)) {
         world.violation("a member in maintenance keeps its place", format!("n{node} has removed n{away}"));
     }
     let short = cluster.engine(restarted).and_then(|engine| engine.coverage());
@@ -57,25 +51,13 @@ async fn script(world: World, nodes: usize) -> Figures {
     } else {
         pass(&cluster, WINDOW - BOUND).await;
     }
-    eventually(&cluster, "maintenance ends", BOUND, async || {
-        others
-            .iter()
-            .find(|node| lists(&cluster, **node, away))
-            .map(|node| format!("n{node} still has n{away}"))
-    })
-    .await;
-    cluster.end().await;
-    Figures { reads: others.len() as u64, ..Figures::default() }
+    let keeper = || others.iter().find(|node| cluster.lists(**node, away));
+    let amiss = async || keeper().map(|node| format!("n{node} still has n{away}"));
+    eventually(&cluster, "maintenance ends", BOUND, amiss).await;
+    Figures { reads: others.len() as u64, ..end(&cluster).await }
 }
 
 async fn maintain(cluster: &Cluster, asked: usize, member: usize, time: Duration) {
     let (Some(engine), Ok(name)) = (cluster.engine(asked), node_name(member).parse()) else { return };
-    if let Err(error) = engine.maintain(name, time).await {
-        cluster.violation("a healthy cluster accepts a maintenance request", error.to_string());
-    }
-}
-
-fn lists(cluster: &Cluster, node: usize, member: usize) -> bool {
-    let known = cluster.engine(node).and_then(|engine| engine.configuration());
-    known.is_some_and(|known| known.members().iter().any(|one| one.node.as_str() == node_name(member)))
+    require_ok(cluster, engine.maintain(name, time).await, "a healthy cluster accepts a maintenance request");
 }

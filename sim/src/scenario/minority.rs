@@ -7,8 +7,6 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "minority",
     summary: "a partition leaves the smaller side without quorums, even if new nodes start there; both \
               sides keep serving at One",
-    nodes_default: 7,
-    nodes_min: 5,
     evidence: &[
         Evidence::new("a quorum refused on the smaller side", |report| {
             report.figures.sides.refused_on_smaller > 0
@@ -19,7 +17,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
         Evidence::new("a write at One on the smaller side", |report| report.figures.sides.one_on_smaller > 0),
         Evidence::new("a quorum on the larger side", |report| report.figures.sides.quorums_on_larger > 0),
     ],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(7, |world, nodes| Box::pin(script(world, nodes))).down_to(5)
 };
 
 /// Number of nodes that start during the partition.
@@ -47,10 +45,10 @@ async fn script(world: World, nodes: usize) -> Figures {
     start_each(&cluster, &members).await;
     draw_links(&world);
     let clients = QuorumClients::start(&cluster, 2);
-    let (workload, settings) = draw_workload_of(&cluster, |settings, _| settings.flush_permille = 0);
+    let workload = draw_workload_without_flushes(&cluster);
     let mut tally = SideTally::default();
     if all_count(&cluster, &members).await {
-        pass(&cluster, Duration::from_millis(rng.random_range(0..5_000))).await;
+        pass(&cluster, rng.millis(0..5_000)).await;
         members.shuffle(&mut rng);
         let (smaller, larger) = members.split_at(rng.random_range(1..=(members.len() - 1) / 2));
         let newcomers: Vec<usize> = (nodes - NEWCOMERS..nodes).collect();
@@ -60,7 +58,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         cluster.join_sides();
     }
     let quorum = clients.stop().await;
-    Figures { quorum, sides: tally, ..heal_and_check(&cluster, workload, settings, Duration::ZERO).await }
+    Figures { quorum, sides: tally, ..heal_and_check(&cluster, workload, Duration::ZERO).await }
 }
 
 /// Issues writes on both sides for a while, longer than it takes to remove the unreachable members.
@@ -96,7 +94,7 @@ async fn try_both(
         {
             tally.one_on_smaller += 1;
         }
-        pass(cluster, Duration::from_millis(rng.random_range(0..5_000))).await;
+        pass(cluster, rng.millis(0..5_000)).await;
     }
     for node in larger {
         let deadline = Instant::now() + QUORUM_BOUND;
@@ -119,7 +117,7 @@ async fn try_both(
 }
 
 async fn write(cluster: &Cluster, cache: &Cache, level: Consistency, what: &str) -> Result<(), CacheError> {
-    let (key, value) = (format!("side {what}"), Bytes::from(format!("at {} {what}", cache.engine().node())));
-    cluster.ledger().lock().issue(key.as_bytes(), &value);
+    let key = format!("side {what}");
+    let value = issue(cluster, &key, format!("at {} {what}", cache.engine().node()));
     cache.set(key, value).consistency(level).await.map(|_| ())
 }

@@ -7,13 +7,10 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "cut-while-moving",
     summary: "members join, leave, crash and are partitioned while slots move: quorum reads see every \
               earlier quorum write",
-    nodes_default: 5,
-    nodes_min: 4,
     evidence: &[QUORUM_WRITE, QUORUM_READ, NO_QUORUM, MOVED_SLOTS],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(5, |world, nodes| Box::pin(script(world, nodes))).down_to(4)
 };
 
-const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();
 const CLIENTS: usize = 8;
 /// Maximum time for which two nodes stay partitioned from each other while slots move.
 const APART_MAX: Duration = Duration::from_secs(20);
@@ -29,24 +26,23 @@ async fn script(world: World, nodes: usize) -> Figures {
         consistency_patience: Duration::from_millis(500),
         ..Tuning::default()
     };
-    let cluster = draw_cluster_tuned(&world.clone().with_replicas(OWNERS), nodes, &tuning);
-    let founders: Vec<usize> = (0..rng.random_range(usize::from(OWNERS.get())..=nodes)).collect();
+    let cluster = draw_cluster_tuned(&world.clone().with_replicas(THREE_OWNERS), nodes, &tuning);
+    let founders: Vec<usize> = (0..rng.random_range(usize::from(THREE_OWNERS.get())..=nodes)).collect();
     start_each(&cluster, &founders).await;
     draw_links(&world);
     all_count(&cluster, &founders).await;
     let clients = QuorumClients::start(&cluster, CLIENTS);
-    let others =
-        rng.random_ratio(1, 4).then(|| draw_workload_of(&cluster, |settings, _| settings.flush_permille = 0));
+    let others = rng.random_ratio(1, 4).then(|| draw_workload_without_flushes(&cluster));
     let apart = Apart::draw(&cluster, &mut world.rng("apart"));
     Apart::join_others(apart, &cluster);
     let cuts = tokio::spawn(cut_when_slots_move(cluster.clone(), apart, world.rng("cuts")));
     for _ in 0..rng.random_range(3..=8) {
-        pass(&cluster, Duration::from_millis(rng.random_range(100..2_000))).await;
+        pass(&cluster, rng.millis(100..2_000)).await;
         change(&cluster, &mut rng).await;
         if rng.random() {
             // A node that was unreachable may then be two configurations behind.
-            pass(&cluster, Duration::from_millis(rng.random_range(0..8_000))).await;
-            if let Some(newcomer) = absent(&cluster).choose(&mut rng) {
+            pass(&cluster, rng.millis(0..8_000)).await;
+            if let Some(newcomer) = cluster.stopped().choose(&mut rng) {
                 start(&cluster, *newcomer).await;
             }
         }
@@ -55,30 +51,19 @@ async fn script(world: World, nodes: usize) -> Figures {
             break;
         }
     }
-    cuts.abort();
-    // The task only ends by being aborted.
-    let _ = cuts.await;
+    abort_tasks([cuts]).await;
     cluster.join_sides();
     // Restart the absent nodes, because nodes that were partitioned keep listing a departed node for a long
     // time.
-    start_each(&cluster, &absent(&cluster)).await;
+    start_each(&cluster, &cluster.stopped()).await;
     all_count(&cluster, &cluster.running()).await;
     pass(&cluster, Duration::from_secs(1)).await;
     let quorum = clients.stop().await;
     let figures = match others {
-        Some((workload, settings)) => heal_and_check(&cluster, workload, settings, Duration::ZERO).await,
-        None => {
-            let configurations = cluster.configurations();
-            cluster.end().await;
-            Figures { configurations, ..Figures::default() }
-        }
+        Some(workload) => heal_and_check(&cluster, workload, Duration::ZERO).await,
+        None => end(&cluster).await,
     };
     Figures { quorum, ..figures }
-}
-
-fn absent(cluster: &Cluster) -> Vec<usize> {
-    let running = cluster.running();
-    (0..cluster.len()).filter(|node| !running.contains(node)).collect()
 }
 
 /// Two nodes that cannot reach each other while slots move, but can reach all other nodes.
@@ -106,15 +91,14 @@ impl Apart {
 async fn change(cluster: &Cluster, rng: &mut SmallRng) {
     let running = cluster.running();
     let Some(&node) = running.choose(rng) else { return };
-    let absent = absent(cluster);
+    let absent = cluster.stopped();
     match absent.choose(rng) {
         Some(newcomer) if rng.random() => start(cluster, *newcomer).await,
         _ if running.len() > cluster.owners() && rng.random_ratio(2, 3) => {
-            // Entries that the node fails to hand over may be lost. The ledger allows for that.
-            let _ = cluster.leave(node).await;
+            Fault::Leave(node).inject(cluster).await;
         }
         _ => {
-            crash_for(cluster, node, Duration::from_millis(rng.random_range(0..1_500))).await;
+            Fault::Crash(node).lasting(cluster, rng.millis(0..1_500)).await;
         }
     }
 }
@@ -124,7 +108,7 @@ async fn cut_when_slots_move(cluster: Cluster, apart: Option<Apart>, mut rng: Sm
     let links = rng.random();
     cluster.world().parameter("cuts_links", links);
     loop {
-        sleep(Duration::from_millis(rng.random_range(1..=20))).await;
+        sleep(rng.millis(1..=20)).await;
         if !slots_move(&cluster) {
             continue;
         }
@@ -137,7 +121,7 @@ async fn cut_when_slots_move(cluster: Cluster, apart: Option<Apart>, mut rng: Sm
             // Most partitions are short, because the races of interest last only a few round trips.
             sleep(Duration::from_millis(CUT_MS_MAX.powf(rng.random_range(0.3..1.0)) as u64)).await;
             Apart::join_others(apart, &cluster);
-            sleep(Duration::from_millis(rng.random_range(0..=100))).await;
+            sleep(rng.millis(0..=100)).await;
         }
         let since = Instant::now();
         while slots_move(&cluster) {
@@ -152,8 +136,7 @@ async fn cut_when_slots_move(cluster: Cluster, apart: Option<Apart>, mut rng: Sm
 }
 
 fn cut_in_two(cluster: &Cluster, rng: &mut SmallRng) {
-    let mut nodes: Vec<usize> = (0..cluster.len()).collect();
-    nodes.shuffle(rng);
+    let nodes = shuffled_nodes(cluster, rng);
     let (left, right) = nodes.split_at(rng.random_range(1..nodes.len()));
     let cut = if rng.random_ratio(1, 4) { Cut::OneWay } else { Cut::BothWays };
     cluster.cut(cut, left, right);

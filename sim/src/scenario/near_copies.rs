@@ -8,10 +8,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "near-copies",
     summary: "nodes keep near copies of keys that others own, during writes, network faults, crashes and \
               partitions",
-    nodes_default: 4,
-    nodes_min: 4,
     evidence: &[Evidence::new("a read from a near copy", |report| report.figures.reads > 0)],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(4, |world, nodes| Box::pin(script(world, nodes)))
 };
 
 const OWNERS: NonZeroU16 = NonZeroU16::new(2).unwrap();
@@ -33,10 +31,9 @@ async fn script(world: World, nodes: usize) -> Figures {
         if round == 1 {
             draw_links(&world);
         } else if round == 2 {
-            cluster.crash(nodes - 1);
-            start(&cluster, nodes - 1).await;
+            Fault::Crash(nodes - 1).briefly(&cluster).await;
         }
-        let pause = Duration::from_millis(rng.random_range(1..100));
+        let pause = rng.millis(1..100);
         let read = async {
             loop {
                 read_all().await;
@@ -58,10 +55,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     sleep(Duration::from_secs(3)).await;
     let reads = hits();
     read_all().await;
-    if hits() > reads {
-        let detail = format!("{} were served", hits() - reads);
-        world.violation("no near copy is served once its owner is unresponsive", detail);
-    }
-    cluster.end().await;
-    Figures { reads, ..Figures::default() }
+    let rule = "no near copy is served once its owner is unresponsive";
+    ensure!(&cluster, hits() <= reads, rule, "{} were served", hits() - reads);
+    Figures { reads, ..end(&cluster).await }
 }

@@ -9,20 +9,18 @@ use std::net::SocketAddr;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::harness::prelude::*;
-use crate::net::{SimSocket, node_address};
+use crate::net::SimSocket;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "network",
     summary: "no nodes, only datagrams: checks that runs are reproducible on this machine and build",
-    nodes_default: 8,
-    nodes_min: 3,
     evidence: &[
         LOST_DATAGRAM,
         CUT_DATAGRAM,
         Evidence::new("a duplicate", |report| report.traffic.duplicated > 0),
         Evidence::new("a corrupted datagram", |report| report.traffic.corrupted > 0),
     ],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(8, |world, nodes| Box::pin(script(world, nodes))).down_to(3)
 };
 
 const FAULTY_TIME: Duration = Duration::from_secs(20);
@@ -37,8 +35,7 @@ type Log = Arc<Mutex<BTreeSet<(SocketAddr, SocketAddr, Bytes)>>>;
 async fn script(world: World, nodes: usize) -> Figures {
     let addresses: Vec<_> = (0..nodes).map(node_address).collect();
     let faults = LinkFaults::draw(&mut world.rng("faults"));
-    world.parameter("links", faults);
-    world.network().set_faults(faults);
+    set_links(&world, faults);
     let (sent, received) = (Log::default(), Log::default());
     let mut sockets = Vec::new();
     for &address in &addresses {
@@ -124,7 +121,7 @@ async fn disturb_once(world: &World, addresses: &[SocketAddr], rng: &mut SmallRn
     shuffled.shuffle(rng);
     let (left, right) = shuffled.split_at(rng.random_range(1..addresses.len()));
     let Some(&victim) = addresses.choose(rng) else { return };
-    let lasting = Duration::from_millis(rng.random_range(100..3000));
+    let lasting = rng.millis(100..3000);
     match rng.random_range(0..4) {
         0 => network.partition(left, right),
         1 => network.partition_one_way(left, right),

@@ -9,10 +9,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "notices",
     summary: "services cache keys that others own, during partitions and restarts: they are notified of \
               every change",
-    nodes_default: 4,
-    nodes_min: 4,
     evidence: &[Evidence::new("a copy that was kept", |report| report.figures.reads > 0)],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(4, |world, nodes| Box::pin(script(world, nodes)))
 };
 
 const OWNERS: NonZeroU16 = NonZeroU16::new(2).unwrap();
@@ -48,9 +46,8 @@ async fn script(world: World, nodes: usize) -> Figures {
         }
     }
     eventually(&cluster, "a notice names the key that changed", SPREAD_BOUND, || not_named(&cluster)).await;
-    tasks.iter().for_each(tokio::task::JoinHandle::abort);
-    cluster.end().await;
-    Figures { reads, ..Figures::default() }
+    tasks.iter().for_each(JoinHandle::abort);
+    Figures { reads, ..end(&cluster).await }
 }
 
 fn name(key: usize) -> Bytes {
@@ -93,13 +90,12 @@ async fn keep_copies(cache: Cache, copies: Copies) {
 async fn write(cluster: &Cluster, round: usize) {
     let mut rng = cluster.world().rng(&format!("writes {round}"));
     for count in 0..rng.random_range(1..25) {
-        sleep(Duration::from_millis(rng.random_range(0..400))).await;
+        sleep(rng.millis(0..400)).await;
         let Some(cache) = cluster.running().choose(&mut rng).and_then(|node| cluster.cache(*node)) else {
             continue;
         };
-        let (key, value) =
-            (name(rng.random_range(0..KEYS)), Bytes::from(format!("write {count} of round {round}")));
-        cluster.ledger().lock().issue(&key, &value);
+        let key = name(rng.random_range(0..KEYS));
+        let value = issue(cluster, &key, format!("write {count} of round {round}"));
         // The result does not matter, because copies are compared with what the cluster serves.
         match rng.random_range(0..10) {
             0 => _ = cache.invalidate_tag("tag").await,
@@ -112,12 +108,12 @@ async fn write(cluster: &Cluster, round: usize) {
 }
 
 async fn disturb(cluster: &Cluster, rng: &mut SmallRng) {
-    sleep(Duration::from_millis(rng.random_range(0..2_000))).await;
+    sleep(rng.millis(0..2_000)).await;
     match rng.random_range(0..4) {
         0 => {}
         1 => {
             let node = rng.random_range(SERVICES..cluster.len());
-            crash_for(cluster, node, Duration::from_millis(rng.random_range(0..4_000))).await;
+            Fault::Crash(node).lasting(cluster, rng.millis(0..4_000)).await;
             all_count(cluster, &cluster.running()).await;
         }
         _ => cut_for_a_while(cluster, rng, Duration::from_secs(12)).await,

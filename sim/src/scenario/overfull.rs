@@ -7,10 +7,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "overfull",
     summary: "nodes evict most keys: tombstones and invalidations are still collected, and no dead entry \
               returns",
-    nodes_default: 3,
-    nodes_min: 3,
     evidence: &[EVICTION],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(3, |world, nodes| Box::pin(script(world, nodes)))
 };
 
 const FILLERS: usize = 1_500;
@@ -28,8 +26,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     for node in rng.random_range(0..=1)..nodes {
         cluster.limit_memory(node, MemoryLimit { bytes: Some(rng.random_range(80_000..120_000)), policy });
     }
-    cluster.start_all().await;
-    all_count(&cluster, &cluster.running()).await;
+    start_counting(&cluster).await;
     let cut = Duration::from_secs(rng.random_range(1..60));
     if let Some(cache) = cluster.cache(1)
         && let Err(error) = fill_and_delete(&cluster, &cache, cut).await
@@ -38,15 +35,13 @@ async fn script(world: World, nodes: usize) -> Figures {
     }
     eventually(&cluster, "dead entries are collected", FORGET_BOUND, || async { remembered(&cluster) }).await;
     pass(&cluster, cluster.tuning().sync_interval * 2).await;
-    for cache in cluster.running().into_iter().filter_map(|node| cluster.cache(node)) {
+    for cache in cluster.caches() {
         let shown = cache.get_many(DOOMED).await;
-        if shown != Ok(vec![None; DOOMED.len()]) {
-            world.violation("dead entries do not return", format!("{}: {shown:?}", cache.engine().node()));
-        }
+        require(&cluster, shown == Ok(vec![None; DOOMED.len()]), "dead entries do not return", || {
+            format!("{}: {shown:?}", cache.engine().node())
+        });
     }
-    let evicted = cluster.evicted();
-    cluster.end().await;
-    Figures { evicted, ..Figures::default() }
+    end(&cluster).await
 }
 
 /// Writes all keys, and removes the `DOOMED` keys while the first node is partitioned.
@@ -66,9 +61,9 @@ async fn fill_and_delete(cluster: &Cluster, cache: &Cache, cut: Duration) -> Res
 
 /// Describes a node that still holds tombstones or invalidations.
 fn remembered(cluster: &Cluster) -> Option<String> {
-    cluster.running().into_iter().find_map(|node| {
-        let status = cluster.engine(node)?.status();
+    cluster.engines().find_map(|engine| {
+        let status = engine.status();
         (status.tombstones > 0 || status.collection.invalidations > 0)
-            .then(|| format!("{} has {} dead: {:?}", node_name(node), status.tombstones, status.collection))
+            .then(|| format!("{} has {} dead: {:?}", status.node, status.tombstones, status.collection))
     })
 }

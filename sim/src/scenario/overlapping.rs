@@ -1,16 +1,14 @@
 //! Overlapping failures. Each scenario provokes one order of events that a simpler way of healing gets wrong.
 
-use rumour::placement::{Table, slot_of};
+use rumour::placement::Table;
 
 use crate::harness::prelude::*;
 
 pub(super) const TWO_DOWN: Scenario = Scenario {
     name: "two-down",
     summary: "two of seven nodes die, together or while slots move: both are removed and every copy is restored",
-    nodes_default: 7,
-    nodes_min: 7,
     evidence: &[WRITE],
-    script: |world, _| play(world, 7, two_down),
+    ..Scenario::on(7, |world, _| play(world, 7, two_down))
 };
 
 pub(super) const DEAD_NEWCOMERS: Scenario = Scenario {
@@ -39,10 +37,8 @@ pub(super) const FENCED: Scenario = Scenario {
     name: "fenced",
     summary: "two owners stay partitioned until the loss is accepted: by then they serve no quorum \
               operations",
-    nodes_default: 5,
-    nodes_min: 5,
     evidence: &[WRITE],
-    script: |world, _| play(world, 5, fenced),
+    ..Scenario::on(5, |world, _| play(world, 5, fenced))
 };
 
 pub(super) const DRAINED: Scenario = Scenario {
@@ -55,10 +51,8 @@ pub(super) const DRAINED: Scenario = Scenario {
 pub(super) const DOWN_AND_RESTARTED: Scenario = Scenario {
     name: "down-and-restarted",
     summary: "one of three nodes is down when another restarts: the restarted node fills itself from the third",
-    nodes_default: 3,
-    nodes_min: 3,
     evidence: &[WRITE],
-    script: |world, _| play(world, 3, down_and_restarted),
+    ..Scenario::on(3, |world, _| play(world, 3, down_and_restarted))
 };
 
 const REBALANCE_AFTER: Duration = Duration::from_secs(15);
@@ -70,7 +64,7 @@ type Written = Vec<(String, Bytes)>;
 
 fn play(world: World, nodes: usize, steps: impl AsyncFnOnce(&Cluster) -> Written + 'static) -> Script {
     Box::pin(async move {
-        let world = world.with_replicas(NonZeroU16::MIN.saturating_add(2));
+        let world = world.with_replicas(THREE_OWNERS);
         let tuning = Tuning { rebalance_after: REBALANCE_AFTER, ..Tuning::default() };
         let cluster = Cluster::new(world.clone(), nodes, tuning, Writers::Anyone);
         skew_clocks(&cluster, &mut world.rng("clocks"));
@@ -82,8 +76,7 @@ fn play(world: World, nodes: usize, steps: impl AsyncFnOnce(&Cluster) -> Written
         cluster.check_healing().await;
         check_reads(&cluster, cluster.running()[0], &written).await;
         cluster.check_quorums().await;
-        cluster.end().await;
-        Figures { acked_writes: written.len() as u64, ..Figures::default() }
+        Figures { acked_writes: written.len() as u64, ..end(&cluster).await }
     })
 }
 
@@ -95,15 +88,14 @@ async fn write_owned(
     count: usize,
     padding: usize,
 ) -> Written {
-    let Some(cache) = cluster.cache(writer) else { return Vec::new() };
-    let Some(table) = cache.engine().configuration().map(|known| Table::new(&known)) else {
-        return Vec::new();
-    };
+    let Some(cache) = cluster.quorum_cache(writer) else { return Vec::new() };
+    let Some(known) = cluster.configuration_at(writer) else { return Vec::new() };
+    let table = Table::new(&known);
     let is_owned = |key: &String| {
         let names = Vec::from_iter(table.owners(slot_of(key.as_bytes())).map(ToString::to_string));
         owners.iter().all(|owner| names.contains(&node_name(*owner)))
     };
-    let (cache, mut written) = (cache.with(Consistency::Quorum), Vec::new());
+    let mut written = Vec::new();
     for key in (0..100_000).map(|number| format!("key-{number}")).filter(is_owned).take(count) {
         let value =
             issue(cluster, &key, format!("{key} at {} {}", cache.engine().now_ms(), ".".repeat(padding)));
@@ -119,7 +111,7 @@ async fn write_owned(
 
 /// Checks that quorum reads miss no write, unless the loss of its slot was reported. The reads may fail.
 async fn check_reads(cluster: &Cluster, reader: usize, written: &Written) {
-    let Some(cache) = cluster.cache(reader).map(|cache| cache.with(Consistency::Quorum)) else { return };
+    let Some(cache) = cluster.quorum_cache(reader) else { return };
     let reads = join_all(written.iter().map(|(key, _)| cache.get(key.clone()))).await;
     let missed = written.iter().zip(reads).find(|((key, value), read)| {
         read.as_ref().is_ok_and(|read| read.as_ref() != Some(value))
@@ -143,14 +135,14 @@ async fn await_suspension(cluster: &Cluster, node: usize) {
 async fn two_down(cluster: &Cluster) -> Written {
     let mut rng = cluster.world().rng("events");
     let written = write_owned(cluster, 0, &[], 100, 0).await;
-    let epoch = || cluster.engine(0).and_then(|engine| engine.configuration()).map(|known| known.epoch());
+    let epoch = || cluster.configuration_at(0).map(|known| known.epoch());
     let before = epoch();
     cluster.crash(5);
     if rng.random() {
         while epoch() == before {
             sleep(Duration::from_millis(1)).await;
         }
-        pass(cluster, Duration::from_millis(rng.random_range(0..300))).await;
+        pass(cluster, rng.millis(0..300)).await;
     }
     cluster.crash(6);
     cluster.check_healing().await;
@@ -173,7 +165,7 @@ async fn empty_newcomers(cluster: &Cluster) -> Written {
     let (survivor, restarted, newcomers) = (0, [1, 2, 3], [5, 6]);
     let written = shrink_and_write(cluster, 20_000).await;
     for node in newcomers {
-        cluster.slow_down(survivor, node, Some(LinkFaults { latency_ms: 300, ..LinkFaults::NONE }));
+        cluster.slow_down(survivor, node, Some(LinkFaults::latency(300)));
     }
     admit(cluster, &newcomers).await;
     restarted.into_iter().for_each(|node| cluster.crash(node));
@@ -246,11 +238,10 @@ async fn fenced(cluster: &Cluster) -> Written {
     let lost = write_owned(cluster, 3, &[3, 4], 5, 0).await;
     cluster.check_healing().await;
     check_reads(cluster, 0, &lost).await;
-    let Some(cache) = cluster.cache(0).map(|cache| cache.with(Consistency::Quorum)) else { return old };
+    let Some(cache) = cluster.quorum_cache(0) else { return old };
     for (key, _) in &old {
-        if let Err(error) = cache.set(key.clone(), issue(cluster, key, format!("{key} anew"))).await {
-            cluster.violation("quorums succeed again in every slot", error.to_string());
-        }
+        let written = cache.set(key.clone(), issue(cluster, key, format!("{key} anew"))).await;
+        require_ok(cluster, written, "quorums succeed again in every slot");
     }
     cluster.check_fenced(&[3, 4]).await;
     old
@@ -260,8 +251,8 @@ async fn drained(cluster: &Cluster) -> Written {
     cluster.cut(Cut::BothWays, &[0, 1, 2], &[3, 4]);
     let written = write_owned(cluster, 3, &[3, 4], 60, 30_000).await;
     await_suspension(cluster, 0).await;
-    pass(cluster, Duration::from_millis(cluster.world().rng("events").random_range(0..20_000))).await;
-    let slow = LinkFaults { latency_ms: 300, ..LinkFaults::NONE };
+    pass(cluster, cluster.world().rng("events").millis(0..20_000)).await;
+    let slow = LinkFaults::latency(300);
     for (from, to) in [3, 4].into_iter().flat_map(|from| (0..3).map(move |to| (from, to))) {
         cluster.slow_down(from, to, Some(slow));
     }

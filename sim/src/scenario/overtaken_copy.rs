@@ -7,10 +7,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "overtaken-copy",
     summary: "values arrive by replication or sync after later ones were evicted: reads never return the \
               earlier ones",
-    nodes_default: 3,
-    nodes_min: 3,
     evidence: &[EVICTION, READ],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(3, |world, nodes| Box::pin(script(world, nodes)))
 };
 
 /// The evicting node, a node with a slow link to it, and a node with a fast link to it.
@@ -30,22 +28,19 @@ async fn script(world: World, nodes: usize) -> Figures {
     world.parameter("by_sync", by_sync);
     // A short outbox leaves the older values to sync, which needs a few round trips to find them.
     let (outbox_keys_limit, apart_ms) = if by_sync { (2, 2_000..5_000) } else { (KEYS, 20..300) };
-    let apart = Duration::from_millis(rng.random_range(apart_ms));
+    let apart = rng.millis(apart_ms);
     let tuning = Tuning { outbox_keys_limit, ..Tuning::default() };
     let cluster = Cluster::new(world.clone(), nodes, tuning, Writers::Workload);
     cluster.limit_memory(SMALL, MEMORY);
-    cluster.start_all().await;
-    all_count(&cluster, &cluster.running()).await;
-    cluster.slow_down(SLOW, SMALL, Some(LinkFaults { latency_ms: LATENCY_MS, ..LinkFaults::NONE }));
+    start_counting(&cluster).await;
+    cluster.slow_down(SLOW, SMALL, Some(LinkFaults::latency(LATENCY_MS)));
     let mut keys = JoinSet::new();
     for number in 0..KEYS {
         keys.spawn(overtake(cluster.clone(), format!("overtaken-{number}"), apart));
         sleep(PACE).await;
     }
     let reads = keys.join_all().await.into_iter().flatten().count() as u64;
-    let evicted = cluster.evicted();
-    cluster.end().await;
-    Figures { reads, evicted, ..Figures::default() }
+    Figures { reads, ..end(&cluster).await }
 }
 
 /// Writes a key twice and reads it when the first value may have arrived. Returns `None` if any step was

@@ -6,13 +6,12 @@ use crate::harness::prelude::*;
 pub(super) const PARTITION: Scenario = Scenario {
     name: "partition",
     summary: "the network is repeatedly partitioned while both sides write, then healed",
-    nodes_default: 5,
-    nodes_min: 2,
     evidence: &[WRITES_ON_BOTH_SIDES, CONFLICT, CUT_DATAGRAM, LOST_DATAGRAM],
-    script: |world, nodes| {
+    ..Scenario::on(5, |world, nodes| {
         let cuts = Some(Cuts { count_max: 3, after_ms: 500..8_000, lasting_s_max: 30 });
         Box::pin(Preset { cuts, ..NO_FAULTS }.run(world, nodes))
-    },
+    })
+    .down_to(2)
 };
 
 pub(super) const CRASH: Scenario = Scenario {
@@ -46,10 +45,8 @@ pub(super) const LARGE: Scenario = Scenario {
     name: "large",
     summary: "nearly every entry is too large for one message and is sent in parts, while nodes crash and \
               links fail",
-    nodes_default: 4,
-    nodes_min: 2,
     evidence: &[RECEIVED_PART, HANDED_ENTRY, LOST_ENTRY, CONTRIBUTION, CUT_DATAGRAM],
-    script: |world, nodes| {
+    ..Scenario::on(4, |world, nodes| {
         let preset = Preset {
             stream: "large",
             whole_entry_bytes: Some(100..=1_500),
@@ -62,7 +59,8 @@ pub(super) const LARGE: Scenario = Scenario {
             ..NO_FAULTS
         };
         Box::pin(preset.run(world, nodes))
-    },
+    })
+    .down_to(2)
 };
 
 /// No expired value may reappear, and the nodes must eventually agree on which keys have expired.
@@ -138,12 +136,12 @@ impl Preset {
         }
         cluster.start_all().await;
         draw_links(&world);
-        let (workload, settings) = draw_workload_of(&cluster, self.workload);
+        let workload = draw_workload_of(&cluster, self.workload);
         if let Some(cuts) = self.cuts {
             let count = rng.random_range(1..=cuts.count_max);
             world.parameter("cuts", count);
             for _ in 0..count {
-                pass(&cluster, Duration::from_millis(rng.random_range(cuts.after_ms.clone()))).await;
+                pass(&cluster, rng.millis(cuts.after_ms.clone())).await;
                 cut_for_a_while(&cluster, &mut rng, Duration::from_secs(cuts.lasting_s_max)).await;
             }
         }
@@ -151,6 +149,6 @@ impl Preset {
             crash_and_restart(&cluster, &mut world.rng("crashes"), true).await;
         }
         let clock_error_ms = if self.has_skew { 2 * CLOCK_MS_MAX.unsigned_abs() } else { 0 };
-        heal_and_check(&cluster, workload, settings, Duration::from_millis(clock_error_ms)).await
+        heal_and_check(&cluster, workload, Duration::from_millis(clock_error_ms)).await
     }
 }

@@ -6,8 +6,6 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "quorum",
     summary: "quorum reads see every earlier quorum write, while nodes are partitioned and restart without \
               their data",
-    nodes_default: 5,
-    nodes_min: 3,
     evidence: &[
         QUORUM_WRITE,
         QUORUM_READ,
@@ -15,7 +13,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
         NO_QUORUM,
         LOST_ENTRY,
     ],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(5, |world, nodes| Box::pin(script(world, nodes))).down_to(3)
 };
 
 pub(super) const SKEWED: Scenario = Scenario {
@@ -51,14 +49,14 @@ async fn script(world: World, nodes: usize) -> Figures {
     cluster.start_all().await;
     draw_links(&world);
     let clients = QuorumClients::start(&cluster, rng.random_range(1..=4));
-    let (workload, settings) = draw_workload_of(&cluster, |settings, _| settings.flush_permille = 0);
+    let workload = draw_workload_without_flushes(&cluster);
     let all: Vec<usize> = (0..nodes).collect();
     for _ in 0..rng.random_range(2..=5) {
         // At most as many nodes crash at once as a quorum tolerates, and none while another is catching up.
         if !all_count(&cluster, &all).await {
             break;
         }
-        pass(&cluster, Duration::from_millis(rng.random_range(0..5_000))).await;
+        pass(&cluster, rng.millis(0..5_000)).await;
         if rng.random() {
             cut_for_a_while(&cluster, &mut rng, Duration::from_secs(25)).await;
             continue;
@@ -66,7 +64,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         lose_some(&cluster, &mut rng, Duration::from_secs(20)).await;
     }
     let quorum = clients.stop().await;
-    Figures { quorum, ..heal_and_check(&cluster, workload, settings, CLOCK_ERROR_MAX).await }
+    Figures { quorum, ..heal_and_check(&cluster, workload, CLOCK_ERROR_MAX).await }
 }
 
 /// Resets and skews all clocks, keeping every pair within the skew limit.
@@ -83,31 +81,29 @@ async fn skewed(world: World, nodes: usize) -> Figures {
     cluster.start_all().await;
     draw_links(&world);
     let clients = QuorumClients::start(&cluster, 4);
-    let (workload, settings) = draw_workload_of(&cluster, |settings, _| settings.flush_permille = 0);
+    let workload = draw_workload_without_flushes(&cluster);
     for round in 0..rng.random_range(2..=6) {
         for turn in 0..rng.random_range(5..20) {
             take_turns(&cluster, &mut rng, &format!("turns {round} {turn}")).await;
         }
-        pass(&cluster, Duration::from_millis(rng.random_range(0..3_000))).await;
+        pass(&cluster, rng.millis(0..3_000)).await;
         set_clocks_apart(&cluster, &mut rng);
     }
     let quorum = clients.stop().await;
-    Figures { quorum, ..heal_and_check(&cluster, workload, settings, CLOCK_ERROR_MAX).await }
+    Figures { quorum, ..heal_and_check(&cluster, workload, CLOCK_ERROR_MAX).await }
 }
 
 /// Writes a key on one node, then on a second node that receives the first write late, and reads it on a
 /// third.
 async fn take_turns(cluster: &Cluster, rng: &mut SmallRng, key: &str) {
-    let mut nodes: Vec<usize> = (0..cluster.len()).collect();
-    nodes.shuffle(rng);
+    let nodes = shuffled_nodes(cluster, rng);
     let [first, second, third] = [nodes[0], nodes[1], nodes[2]];
-    let late = LinkFaults { latency_ms: rng.random_range(50..500), ..LinkFaults::NONE };
+    let late = LinkFaults::latency(rng.random_range(50..500));
     cluster.slow_down(first, second, Some(late));
     let mut latest = None;
     for writer in [first, second] {
         let Some(cache) = cluster.cache(writer) else { break };
-        let value = Bytes::from(format!("{key} at {}", node_name(writer)));
-        cluster.ledger().lock().issue(key.as_bytes(), &value);
+        let value = issue(cluster, key, format!("{key} at {}", node_name(writer)));
         let written = cache.set(key.to_owned(), value.clone()).consistency(Consistency::Quorum).await;
         latest = written.is_ok().then_some(value);
     }
@@ -122,7 +118,7 @@ async fn amnesia(world: World, nodes: usize) -> Figures {
     let cluster = draw_cluster(&world, nodes);
     cluster.start_all().await;
     draw_links(&world);
-    let (workload, settings) = draw_workload_of(&cluster, |settings, _| settings.flush_permille = 0);
+    let workload = draw_workload_without_flushes(&cluster);
     let mut rng = world.rng("amnesia");
     let mut quorum = QuorumTally::default();
     let all: Vec<usize> = (0..nodes).collect();
@@ -131,8 +127,8 @@ async fn amnesia(world: World, nodes: usize) -> Figures {
             break;
         }
         let Some(cache) = all.choose(&mut rng).and_then(|writer| cluster.cache(*writer)) else { break };
-        let (key, value) = (format!("amnesia {round}"), Bytes::from(format!("written in round {round}")));
-        cluster.ledger().lock().issue(key.as_bytes(), &value);
+        let key = format!("amnesia {round}");
+        let value = issue(&cluster, &key, format!("written in round {round}"));
         let written = cache.set(key.clone(), value.clone()).consistency(Consistency::Quorum).await;
         let acknowledged = quorum.ended(&written);
         lose_some(&cluster, &mut rng, Duration::from_millis(1_500)).await;
@@ -140,7 +136,7 @@ async fn amnesia(world: World, nodes: usize) -> Figures {
             quorum.reads += u64::from(reads(&cluster, *reader, &key, &value).await);
         }
     }
-    Figures { quorum, ..heal_and_check(&cluster, workload, settings, Duration::ZERO).await }
+    Figures { quorum, ..heal_and_check(&cluster, workload, Duration::ZERO).await }
 }
 
 /// Crashes up to as many nodes as a quorum tolerates, and restarts them after a while.
@@ -161,10 +157,8 @@ async fn reads(cluster: &Cluster, node: usize, key: &str, value: &Bytes) -> bool
         if let Some(cache) = cluster.cache(node)
             && let Ok(shown) = cache.with(Consistency::Quorum).get(key).await
         {
-            if shown.as_ref() != Some(value) {
-                let detail = format!("{key} at {}: {shown:?}", node_name(node));
-                cluster.violation("quorum reads see acknowledged quorum writes", detail);
-            }
+            let rule = "quorum reads see acknowledged quorum writes";
+            ensure!(cluster, shown.as_ref() == Some(value), rule, "{key} at {}: {shown:?}", node_name(node));
             return true;
         }
         sleep(Duration::from_millis(200)).await;

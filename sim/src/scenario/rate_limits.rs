@@ -7,10 +7,7 @@ use crate::harness::prelude::*;
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "rate-limits",
     summary: "all nodes exceed a shared quota, also in a partition: the overshoot stays within its bound",
-    nodes_default: 3,
-    nodes_min: 2,
-    evidence: &[],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(3, |world, nodes| Box::pin(script(world, nodes))).down_to(2)
 };
 
 const LIMIT: usize = 100;
@@ -20,13 +17,11 @@ const LOAD_TIME: Duration = Duration::from_secs(5);
 async fn script(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("rate limits");
     let cluster = draw_cluster(&world, nodes);
-    cluster.start_all().await;
+    start_counting(&cluster).await;
     let all = cluster.running();
-    all_count(&cluster, &all).await;
     let latency_ms = rng.random_range(1..=10);
     world.parameter("latency_ms", latency_ms);
-    let set_links =
-        || world.network().set_faults(LinkFaults { latency_ms, jitter_ms: 0, ..LinkFaults::NONE });
+    let set_links = || world.network().set_faults(LinkFaults::latency(latency_ms));
     // The documented delay, and a millisecond for each of its timers to round up.
     let delay = Duration::from_millis(5 + 3 * latency_ms + 4);
 
@@ -45,17 +40,14 @@ async fn script(world: World, nodes: usize) -> Figures {
     let _ = hourly(0).map(|limiter| limiter.check_cost("key", 7));
     for node in &all {
         pass(&cluster, WINDOW).await;
-        cluster.crash(*node);
-        start(&cluster, *node).await;
+        Fault::Crash(*node).briefly(&cluster).await;
         all_count(&cluster, &all).await;
     }
     pass(&cluster, WINDOW).await;
     let left = Vec::from_iter(all.iter().map(|node| Some(hourly(*node)?.check_cost("key", 0).remaining)));
-    require(&cluster, left.iter().all(|left| *left == Some(3)), "counts outlive a rolling restart", || {
-        format!("{left:?}")
-    });
-    cluster.end().await;
-    Figures::default()
+    let rule = "counts outlive a rolling restart";
+    ensure!(&cluster, left.iter().all(|left| *left == Some(3)), rule, "{left:?}");
+    end(&cluster).await
 }
 
 fn limiter(cluster: &Cluster, node: usize, quota: Quota) -> Option<RateLimiter> {

@@ -6,10 +6,8 @@ use crate::harness::prelude::*;
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "rewind",
     summary: "nodes with fast clocks crash and restart empty, with clocks behind their earlier writes",
-    nodes_default: 5,
-    nodes_min: 2,
     evidence: &[LOST_ENTRY, WRITE],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(5, |world, nodes| Box::pin(script(world, nodes))).down_to(2)
 };
 
 /// The error of a skewed clock. Any two clocks stay within the 500 ms that nodes tolerate.
@@ -21,20 +19,19 @@ async fn script(world: World, nodes: usize) -> Figures {
     let cluster = draw_cluster(&world, nodes);
     let mut rng = world.rng("rewinds");
     // Links are fast, so that a node serves before its wall clock has passed its earlier stamps.
-    let links = LinkFaults { latency_ms: rng.random_range(1..=3), ..LinkFaults::NONE };
-    world.parameter("links", links);
-    world.network().set_faults(links);
+    let links = LinkFaults::latency(rng.random_range(1..=3));
+    set_links(&world, links);
     cluster.start_all().await;
-    let (workload, settings) = draw_workload(&cluster);
+    let workload = draw_workload(&cluster);
     let restarts = rng.random_range(3..=10);
     world.parameter("restarts", restarts);
     for _ in 0..restarts {
-        pass(&cluster, Duration::from_millis(rng.random_range(200..3_000))).await;
+        pass(&cluster, rng.millis(200..3_000)).await;
         if let Some(&node) = cluster.running().choose(&mut rng) {
             rewind(&cluster, node).await;
         }
     }
-    heal_and_check(&cluster, workload, settings, Duration::from_millis(ERROR_MS.unsigned_abs())).await
+    heal_and_check(&cluster, workload, Duration::from_millis(ERROR_MS.unsigned_abs())).await
 }
 
 /// Crashes a node whose clock is ahead, restarts it with its clock behind, and then corrects the clock.

@@ -1,18 +1,13 @@
 //! An orchestrator replaces nodes under new names, and kills an old node whenever a new one is ready.
 
-use std::num::NonZeroUsize;
-
 use crate::harness::prelude::*;
-use crate::net::node_address;
 
 pub(super) const CALM: Scenario = Scenario {
     name: "rollout",
     summary: "three nodes are replaced under new names, each killed once its successor is ready: every quorum \
               read succeeds",
-    nodes_default: 6,
-    nodes_min: 6,
     evidence: &[WRITE],
-    script: |world, _| play(world, calm),
+    ..Scenario::on(6, |world, _| play(world, calm))
 };
 
 pub(super) const PARTITIONED: Scenario = Scenario {
@@ -43,7 +38,7 @@ type Written = Vec<(String, Bytes)>;
 fn play(world: World, steps: impl AsyncFnOnce(&Cluster, &Written) + 'static) -> Script {
     Box::pin(async move {
         let mut rng = world.rng("setup");
-        let world = if rng.random() { world.with_replicas(NonZeroU16::MIN.saturating_add(2)) } else { world };
+        let world = if rng.random() { world.with_replicas(THREE_OWNERS) } else { world };
         let tuning = Tuning { rebalance_after: REBALANCE_AFTER, ..Tuning::default() };
         let cluster = Cluster::new(world, OLD.len() + NEW.len(), tuning, Writers::Anyone);
         // That timeout makes any node ready, and would hide a wait that never ends.
@@ -58,8 +53,7 @@ fn play(world: World, steps: impl AsyncFnOnce(&Cluster, &Written) + 'static) -> 
         pass(&cluster, Duration::from_secs(if rng.random() { 5 } else { 60 })).await;
         let written = write(&cluster).await;
         steps(&cluster, &written).await;
-        cluster.end().await;
-        Figures { acked_writes: written.len() as u64, ..Figures::default() }
+        Figures { acked_writes: written.len() as u64, ..end(&cluster).await }
     })
 }
 
@@ -80,7 +74,7 @@ async fn calm(cluster: &Cluster, written: &Written) {
 async fn partitioned(cluster: &Cluster, written: &Written) {
     let mut rng = cluster.world().rng("events");
     // In the last step the new nodes are a majority, and the partition is a second failure for some slots.
-    let (cut_step, delay) = (rng.random_range(0..2), Duration::from_millis(rng.random_range(0..5_000)));
+    let (cut_step, delay) = (rng.random_range(0..2), rng.millis(0..5_000));
     let mut partition = None;
     for (old, new) in OLD.into_iter().zip(NEW) {
         start(cluster, new).await;
@@ -88,7 +82,7 @@ async fn partitioned(cluster: &Cluster, written: &Written) {
             partition = Some(tokio::spawn(cut_off(cluster.clone(), delay)));
         }
         let stays_ready = async || {
-            let is_served = cluster.running().into_iter().any(|node| is_ready(cluster, node));
+            let is_served = cluster.running().into_iter().any(|node| cluster.is_ready(node));
             require(cluster, is_served, "a partition leaves a node ready", String::new);
         };
         await_ready(cluster, new, STEP_BOUND + PARTITION, stays_ready).await;
@@ -100,9 +94,7 @@ async fn partitioned(cluster: &Cluster, written: &Written) {
 
 async fn cut_off(cluster: Cluster, delay: Duration) {
     sleep(delay).await;
-    cluster.cut(Cut::BothWays, &OLD, &NEW);
-    sleep(PARTITION).await;
-    cluster.join_sides();
+    Fault::Partition(Cut::BothWays, OLD.into(), NEW.into()).lasting(&cluster, PARTITION).await;
 }
 
 async fn orphaned(cluster: &Cluster, _: &Written) {
@@ -116,16 +108,13 @@ async fn orphaned(cluster: &Cluster, _: &Written) {
     for engine in cluster.engines().skip(usize::from(was_admitted)) {
         let why = engine.check_ready().err().map(|why| why.to_string());
         let names_forget = why.as_ref().is_some_and(|why| why.contains("rumour forget"));
-        require(cluster, names_forget, "a blocked rollout stops, and says what to do", || {
-            format!("{}: {why:?}", engine.node())
-        });
+        let rule = "a blocked rollout stops, and says what to do";
+        ensure!(cluster, names_forget, rule, "{}: {why:?}", engine.node());
     }
 
     for name in OLD.into_iter().flat_map(|node| node_name(node).parse()) {
         let forgotten = cluster.engine(first).map(|engine| engine.forget(&name));
-        require(cluster, forgotten == Some(Ok(())), "a member is forgotten", || {
-            format!("{name}: {forgotten:?}")
-        });
+        ensure!(cluster, forgotten == Some(Ok(())), "a member is forgotten", "{name}: {forgotten:?}");
     }
     all_resumed(cluster, &[first, second]).await;
     for node in [first, second] {
@@ -138,30 +127,18 @@ async fn orphaned(cluster: &Cluster, _: &Written) {
 /// The members crash just after they have admitted a node. Only that node can still serve, so it must stop waiting.
 async fn orphan_admitted(cluster: &Cluster, new: usize, members: [usize; 2]) {
     start(cluster, new).await;
-    let name = node_name(new);
-    let is_admitted = || {
-        let known = cluster.engine(new).and_then(|engine| engine.configuration());
-        known.is_some_and(|known| known.members().iter().any(|member| member.node.as_str() == name))
-    };
-    let deadline = Instant::now() + STEP_BOUND;
-    while !is_admitted() && Instant::now() < deadline {
-        // The members must crash before the new node catches up, which takes only a few round trips.
-        sleep(Duration::from_millis(2)).await;
-    }
+    // The members must crash before the new node catches up, which takes only a few round trips.
+    poll_until(STEP_BOUND, Duration::from_millis(2), || cluster.lists(new, new)).await;
     for member in members {
         cluster.crash(member);
     }
     await_ready(cluster, new, STEP_BOUND, async || ()).await;
 }
 
-fn is_ready(cluster: &Cluster, node: usize) -> bool {
-    cluster.engine(node).is_some_and(|engine| engine.check_ready().is_ok())
-}
-
 /// Polls like an orchestrator until a node is ready, and runs `check` before each poll.
 pub(super) async fn await_ready(cluster: &Cluster, node: usize, bound: Duration, check: impl AsyncFn()) {
     let deadline = Instant::now() + bound;
-    while !is_ready(cluster, node) {
+    while !cluster.is_ready(node) {
         if Instant::now() >= deadline {
             let why = cluster.engine(node).map(|engine| engine.check_ready());
             let detail = format!("{} is not ready within {bound:?}: {why:?}", node_name(node));
@@ -174,9 +151,7 @@ pub(super) async fn await_ready(cluster: &Cluster, node: usize, bound: Duration,
 }
 
 async fn write(cluster: &Cluster) -> Written {
-    let Some(cache) = cluster.cache(0).map(|cache| cache.with(Consistency::Quorum)) else {
-        return Vec::new();
-    };
+    let Some(cache) = cluster.quorum_cache(0) else { return Vec::new() };
     let mut written = Vec::new();
     for key in (0..KEYS).map(|number| format!("key-{number}")) {
         let value = issue(cluster, &key, format!("value of {key}"));
@@ -188,7 +163,7 @@ async fn write(cluster: &Cluster) -> Written {
 }
 
 async fn read(cluster: &Cluster, node: usize, written: &Written) {
-    let Some(cache) = cluster.cache(node).map(|cache| cache.with(Consistency::Quorum)) else { return };
+    let Some(cache) = cluster.quorum_cache(node) else { return };
     let reads = join_all(written.iter().map(|(key, _)| cache.get(key.clone()))).await;
     let failed = written
         .iter()

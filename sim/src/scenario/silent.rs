@@ -7,13 +7,10 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "silent-owners",
     summary: "owners crash or hang one at a time: reads through other nodes miss nothing and are barely \
               delayed",
-    nodes_default: 6,
-    nodes_min: 5,
     evidence: &[READ, LOST_ENTRY],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(6, |world, nodes| Box::pin(script(world, nodes))).down_to(5)
 };
 
-const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();
 const KEYS: usize = 100;
 const READERS: usize = 4;
 /// Maximum duration of a read while two owners of each key are healthy: a few round trips, plus the delay
@@ -31,7 +28,7 @@ struct Silences {
 }
 
 async fn script(world: World, nodes: usize) -> Figures {
-    let cluster = draw_cluster(&world.clone().with_replicas(OWNERS), nodes);
+    let cluster = draw_cluster(&world.clone().with_replicas(THREE_OWNERS), nodes);
     let mut rng = world.rng("silences");
     let all: Vec<usize> = (0..nodes).collect();
     start_each(&cluster, &all).await;
@@ -46,22 +43,18 @@ async fn script(world: World, nodes: usize) -> Figures {
     };
     let readers: Vec<_> = (0..READERS).map(reader).collect();
     for _ in 0..rng.random_range(2..=5) {
-        pass(&cluster, Duration::from_millis(rng.random_range(500..3_000))).await;
+        pass(&cluster, rng.millis(500..3_000)).await;
         let node = rng.random_range(0..nodes);
-        let lasting = Duration::from_millis(rng.random_range(100..15_000));
+        let lasting = rng.millis(100..15_000);
         {
             let mut silences = silences.lock();
             silences.now = Some(node);
             silences.counts[node] += 1;
         }
         if rng.random() {
-            cluster.crash(node);
-            pass(&cluster, lasting).await;
-            start(&cluster, node).await;
+            Fault::Crash(node).during(&cluster, pass(&cluster, lasting)).await;
         } else {
-            cluster.stall(node);
-            pass(&cluster, lasting).await;
-            cluster.resume(node);
+            Fault::Stall(node).during(&cluster, pass(&cluster, lasting)).await;
             // The node's connections may have timed out meanwhile.
             pass(&cluster, RECONNECTED_WITHIN).await;
         }
@@ -70,11 +63,9 @@ async fn script(world: World, nodes: usize) -> Figures {
         }
         silences.lock().now = None;
     }
-    readers.iter().for_each(tokio::task::JoinHandle::abort);
-    let lost_from_memory = cluster.lost_entries();
-    cluster.end().await;
+    readers.iter().for_each(JoinHandle::abort);
     let reads = *reads.lock();
-    Figures { reads, lost_from_memory, ..Figures::default() }
+    Figures { reads, ..end(&cluster).await }
 }
 
 fn entry(key: usize) -> (String, Bytes) {
@@ -97,7 +88,7 @@ async fn write_all(cluster: &Cluster) -> bool {
 /// Reads random keys through any node except the silent one.
 async fn read(cluster: Cluster, mut rng: SmallRng, reads: Arc<Mutex<u64>>, silences: Arc<Mutex<Silences>>) {
     loop {
-        sleep(Duration::from_millis(rng.random_range(1..=20))).await;
+        sleep(rng.millis(1..=20)).await;
         let away = silences.lock().now;
         let others: Vec<usize> = cluster.running().into_iter().filter(|node| Some(*node) != away).collect();
         let Some(node) = others.choose(&mut rng).copied() else { continue };
@@ -109,10 +100,8 @@ async fn read(cluster: Cluster, mut rng: SmallRng, reads: Arc<Mutex<u64>>, silen
         if silences.lock().counts[node] != silences_before {
             continue;
         }
-        if shown.as_ref().ok() != Some(&Some(value)) {
-            let detail = format!("{key} at {}: {shown:?}", node_name(node));
-            cluster.violation("a key is readable while one owner is healthy", detail);
-        }
+        let rule = "a key is readable while one owner is healthy";
+        ensure!(&cluster, shown == Ok(Some(value)), rule, "{key} at {}: {shown:?}", node_name(node));
         if began.elapsed() > READ_BOUND {
             let detail =
                 format!("{key} at {}: {:?}, {away:?} is unresponsive", node_name(node), began.elapsed());

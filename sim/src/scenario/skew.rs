@@ -5,14 +5,12 @@ use crate::harness::prelude::*;
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "skew",
     summary: "wall clocks differ, drift and jump, sometimes by more than peers tolerate",
-    nodes_default: 5,
-    nodes_min: 2,
     evidence: &[
         Evidence::new("a timestamp too far in the future", |report| report.figures.refused_future > 0),
         REFUSED_FOR_CLOCK,
         CONFLICT,
     ],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(5, |world, nodes| Box::pin(script(world, nodes))).down_to(2)
 };
 
 const WILD_MS_MAX: i64 = 20_000;
@@ -41,14 +39,14 @@ async fn script(world: World, nodes: usize) -> Figures {
     if loner.is_none() {
         draw_links(&world);
     }
-    let (workload, settings) = draw_workload(&cluster);
+    let workload = draw_workload(&cluster);
     if loner.is_some() {
-        pass(&cluster, Duration::from_millis(rng.random_range(100..5_000))).await;
+        pass(&cluster, rng.millis(100..5_000)).await;
         cluster.join_sides();
         draw_links(&world);
     }
     for _ in 0..jumps {
-        pass(&cluster, Duration::from_millis(rng.random_range(500..10_000))).await;
+        pass(&cluster, rng.millis(500..10_000)).await;
         let reach = if wild { WILD_MS_MAX } else { CLOCK_MS_MAX };
         let node = rng.random_range(0..nodes);
         let ms = rng.random_range(-reach..=reach);
@@ -56,6 +54,6 @@ async fn script(world: World, nodes: usize) -> Figures {
         cluster.correct_clocks();
         cluster.jump_clock(node, ms);
     }
-    pass(&cluster, Duration::from_millis(rng.random_range(500..10_000))).await;
-    heal_and_check(&cluster, workload, settings, Duration::from_millis(WILD_MS_MAX.unsigned_abs())).await
+    pass(&cluster, rng.millis(500..10_000)).await;
+    heal_and_check(&cluster, workload, Duration::from_millis(WILD_MS_MAX.unsigned_abs())).await
 }

@@ -9,10 +9,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "traces",
     summary: "some quorum reads and writes are traced: each trace is a tree that reaches other owners, and \
               the rest create no spans",
-    nodes_default: 4,
-    nodes_min: 3,
     evidence: &[Evidence::new("a traced operation", |report| report.figures.reads > 0)],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(4, |world, nodes| Box::pin(script(world, nodes))).down_to(3)
 };
 
 const OPERATIONS: u128 = 40;
@@ -28,7 +26,7 @@ impl SpanSink for Collector {
 
 async fn script(world: World, nodes: usize) -> Figures {
     let (mut rng, collector) = (world.rng("events"), Arc::new(Collector::default()));
-    let cluster = draw_cluster(&world.clone().with_replicas(NonZeroU16::MIN.saturating_add(2)), nodes);
+    let cluster = draw_cluster(&world.clone().with_replicas(THREE_OWNERS), nodes);
     let sink = Arc::clone(&collector);
     cluster.add_stores(move |_, builder| builder.traces(sink.clone(), 0.0));
     start_settled(&cluster).await;
@@ -57,9 +55,8 @@ async fn script(world: World, nodes: usize) -> Figures {
         };
         let is_root = span.kind == SpanKind::Internal
             && traced.iter().any(|(trace, _)| *trace == span.context.trace_id);
-        if !is_root && !spans.iter().any(is_parent) {
-            world.violation("every span belongs to a sampled trace", format!("{span:?}"));
-        }
+        let rule = "every span belongs to a sampled trace";
+        ensure!(&cluster, is_root || spans.iter().any(is_parent), rule, "{span:?}");
     }
     for (trace, name) in traced.iter().filter_map(|(trace, name)| Some((*trace, (*name)?))) {
         if !spans.iter().any(|span| {
@@ -70,6 +67,5 @@ async fn script(world: World, nodes: usize) -> Figures {
             world.violation("a trace reaches the owners", detail);
         }
     }
-    cluster.end().await;
-    Figures { reads: traced.len() as u64, ..Figures::default() }
+    Figures { reads: traced.len() as u64, ..end(&cluster).await }
 }

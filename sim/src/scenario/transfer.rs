@@ -10,10 +10,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "slow-transfer",
     summary: "sending a value to a new node takes so long that the key is deleted and its tombstone \
               collected meanwhile",
-    nodes_default: 4,
-    nodes_min: 4,
     evidence: &[RECEIVED_PART, COLLECTED_TOMBSTONE],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(4, |world, nodes| Box::pin(script(world, nodes)))
 };
 
 const KEY: &str = "+long";
@@ -28,8 +26,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let tuning = Tuning { sync_interval: Duration::from_secs(3), ..Tuning::default() };
     let cluster = Cluster::new(world.clone(), nodes, tuning, Writers::Anyone);
     let mut rng = world.rng("transfer");
-    let mut shuffled: Vec<usize> = (0..nodes).collect();
-    shuffled.shuffle(&mut rng);
+    let shuffled = shuffled_nodes(&cluster, &mut rng);
     let (newcomer, founders) = (shuffled[0], &shuffled[1..]);
     let [writer, sender, deleter] = [founders[0], founders[1], founders[2]];
     start_each(&cluster, founders).await;
@@ -42,11 +39,10 @@ async fn script(world: World, nodes: usize) -> Figures {
         }
     }
     for node in [sender, deleter] {
-        await_value(&cluster, node).await;
+        poll_until(ARRIVAL_BOUND, Duration::from_millis(50), || cluster.shows(node, KEY)).await;
     }
     // Restart the writer, so that the new node never learns of the incarnation that wrote the value.
-    cluster.crash(writer);
-    start(&cluster, writer).await;
+    Fault::Crash(writer).briefly(&cluster).await;
     all_count(&cluster, founders).await;
     // This link carries about 0.1 to 0.2 MB per second.
     let slow = LinkFaults {
@@ -59,18 +55,16 @@ async fn script(world: World, nodes: usize) -> Figures {
     let others: Vec<usize> = founders.iter().copied().filter(|node| *node != sender).collect();
     cluster.cut(Cut::BothWays, &[newcomer], &others);
     start(&cluster, newcomer).await;
-    pass(&cluster, Duration::from_millis(rng.random_range(5_000..15_000))).await;
+    pass(&cluster, rng.millis(5_000..15_000)).await;
     acked_writes += u64::from(delete_once_there(&cluster, deleter, KEY).await);
     cluster.join_sides();
     let earlier_parts = cluster.parts_received();
     watch_transfer(&cluster).await;
-    let is_shown = |node: &usize| cluster.engine(*node).is_some_and(|engine| engine.exists(KEY.as_bytes()));
-    for node in (0..nodes).filter(is_shown) {
+    for node in (0..nodes).filter(|node| cluster.shows(*node, KEY)) {
         world.violation("deleted keys do not return", node_name(node));
     }
-    let (parts_received, removed) = (cluster.parts_received() - earlier_parts, cluster.removals());
-    cluster.end().await;
-    Figures { acked_writes, parts_received, removed, ..Figures::default() }
+    let parts_received = cluster.parts_received() - earlier_parts;
+    Figures { acked_writes, parts_received, ..end(&cluster).await }
 }
 
 /// Lets the transfer end, and checks that a node keeps the tombstone until then.
@@ -83,16 +77,6 @@ async fn watch_transfer(cluster: &Cluster) {
         }
     }
     let late_parts = parts_at_removal.map_or(0, |parts| cluster.parts_received() - parts);
-    require(cluster, late_parts == 0, "a tombstone outlasts the transfers of its key", || {
-        format!("{late_parts} parts arrived after its removal")
-    });
-}
-
-async fn await_value(cluster: &Cluster, node: usize) {
-    let deadline = Instant::now() + ARRIVAL_BOUND;
-    while !cluster.engine(node).is_some_and(|engine| engine.exists(KEY.as_bytes()))
-        && Instant::now() < deadline
-    {
-        sleep(Duration::from_millis(50)).await;
-    }
+    let rule = "a tombstone outlasts the transfers of its key";
+    ensure!(cluster, late_parts == 0, rule, "{late_parts} parts arrived after its removal");
 }

@@ -1,23 +1,18 @@
 //! A transaction, a script or a command with several keys changes them as one unit. The other owners must show all
 //! of its changes or none, at every moment and also after the writer has crashed, while sync copies single keys.
 
-use std::convert::Infallible;
-
 use crate::check::require;
 use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "units",
     summary: "owners show all changes of a transaction, script or command or none, also if its node crashes",
-    nodes_default: 4,
-    nodes_min: 3,
     evidence: &[WRITE, RECEIVED_PART],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(4, |world, nodes| Box::pin(script(world, nodes))).down_to(3)
 };
 
 /// If it owns every key, this node is also the primary that runs the scripts.
 const WRITER: usize = 0;
-const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();
 const VALUE_BYTES: [usize; 6] = [10, 10, 10, 2_000, 20_000, 150_000];
 const SYNC_INTERVAL: Duration = Duration::from_millis(250);
 /// The time in which everything that the writer sent before its crash arrives.
@@ -51,8 +46,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     }
     let nodes = rng.random_range(3..=nodes);
     world.parameter("cluster_nodes", nodes);
-    let cluster = Cluster::new(world.clone().with_replicas(OWNERS), nodes, tuning, Writers::Anyone);
-    start_settled(&cluster).await;
+    let cluster = settled_cluster(world.clone().with_replicas(THREE_OWNERS), nodes, tuning).await;
     // The tag decides whether the writer is an owner.
     let tag: u16 = rng.random();
     let clients = [Via::Mset, Via::Transaction, Via::Script, Via::Rename].map(|via| UnitWriter {
@@ -63,10 +57,8 @@ async fn script(world: World, nodes: usize) -> Figures {
     if let Err(Broken { rule, detail }) = check(&cluster, &clients, &mut rng).await {
         cluster.violation(rule, detail);
     }
-    let parts_received = cluster.parts_received();
-    cluster.end().await;
     let acked_writes = clients.iter().map(|client| client.units.get()).sum();
-    Figures { acked_writes, parts_received, ..Figures::default() }
+    Figures { acked_writes, ..end(&cluster).await }
 }
 
 /// Creates the keys, and waits until the first routed command has chosen a primary.
@@ -87,16 +79,14 @@ async fn check(cluster: &Cluster, clients: &[UnitWriter], rng: &mut SmallRng) ->
         loss_share: if rng.random() { 0.005 } else { 0.0 },
         ..LinkFaults::NONE
     };
-    cluster.world().parameter("links", links);
-    cluster.world().network().set_faults(links);
-    let is_owner =
-        |node: &usize| cluster.engine(*node).is_some_and(|it| it.holds(clients[0].keys[0].as_bytes()));
-    let owners = Vec::from_iter((0..cluster.len()).filter(|node| *node != WRITER).filter(is_owner));
+    set_links(cluster.world(), links);
+    let mut owners = cluster.owners_of(&clients[0].keys[0]);
+    owners.retain(|node| *node != WRITER);
     // A slow link lets the other owners get a unit long before this one.
     let slow = LinkFaults { latency_ms: rng.random_range(20..=60), ..links };
     cluster.slow_down(WRITER, owners[0], rng.random::<bool>().then_some(slow));
     // An owner waits only a second for the writer's log before it takes a key from another.
-    let lasting = Duration::from_millis(rng.random_range(100..900));
+    let lasting = rng.millis(100..900);
     let write_and_crash = async {
         tokio::select! {
             biased;
@@ -155,7 +145,7 @@ impl UnitWriter {
         let mut connection = Client::connect(cluster, WRITER, "local").await?;
         loop {
             self.write_unit(&mut connection, &mut rng).await?;
-            sleep(Duration::from_millis(rng.random_range(0..60))).await;
+            sleep(rng.millis(0..60)).await;
         }
     }
 

@@ -1,13 +1,8 @@
 //! Client operations on counters and collections.
 
-use bytes::Bytes;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
-use rumour::CacheError;
-use rumour::internals::{Access, Amount, Engine, Score, SetExpiry, View, Writer};
+use crate::harness::prelude::*;
+use rumour::internals::{Amount, Score, SetExpiry, View, Writer};
 use rumour::values::Kind;
-use serde::Serialize;
 
 /// The element names that all collections use, so that clients conflict on them.
 pub(super) const ELEMENTS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];

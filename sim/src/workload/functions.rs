@@ -14,7 +14,7 @@ async fn load_libraries(cluster: Cluster) {
     let mut rng = cluster.world().rng("function client");
     let key = format!("{SEQUENTIAL_MARK}libraries");
     for number in 0..LIBRARIES_MAX {
-        sleep(Duration::from_millis(rng.random_range(1..=PAUSE_MS_MAX))).await;
+        sleep(rng.millis(1..=PAUSE_MS_MAX)).await;
         let Some(node) = cluster.responsive().choose(&mut rng).copied() else { continue };
         if cluster.clients_rest() {
             continue;

@@ -3,11 +3,8 @@
 //! That workload calls a server's engine directly, so it is never routed or forwarded, loads nothing and reads no near
 //! copy. These clients take those paths, also at workers. The ledger judges their writes like all others.
 
-use rumour::Loaded;
-
 use super::collections::ELEMENTS;
 use super::{Session, key_name};
-use crate::features::Feature;
 use crate::harness::prelude::*;
 
 const CLIENTS: usize = 3;
@@ -49,7 +46,7 @@ pub(crate) fn hot_keys() -> Vec<String> {
 impl InterfaceUser {
     async fn work(mut self) {
         loop {
-            sleep(Duration::from_millis(self.rng.random_range(1..=PAUSE_MS_MAX))).await;
+            sleep(self.rng.millis(1..=PAUSE_MS_MAX)).await;
             if self.cluster.clients_rest() {
                 continue;
             }
@@ -94,7 +91,7 @@ impl InterfaceUser {
     }
 
     fn draw_ttl(&mut self) -> Duration {
-        Duration::from_millis(self.rng.random_range(1..=self.settings.ttl_ms_max))
+        self.rng.millis(1..=self.settings.ttl_ms_max)
     }
 
     /// Returns a unique value for a key.
@@ -125,7 +122,7 @@ impl InterfaceUser {
     async fn load(&mut self, cache: &Cache, key: &str) {
         let value = Bytes::from(self.issue(key));
         let ttl = self.draw_ttl();
-        let duration = Duration::from_millis(self.rng.random_range(0..300));
+        let duration = self.rng.millis(0..300);
         let cluster = &self.cluster;
         let load = async || {
             sleep(duration).await;

@@ -15,7 +15,6 @@ mod tags;
 use rand::distr::Distribution;
 use rand::distr::weighted::WeightedIndex;
 use rumour::internals::{Condition, PinGuard, SetExpiry};
-use tokio::task::JoinHandle;
 
 use crate::check::Shown;
 use crate::cluster::TAGGED_PREFIX;
@@ -29,7 +28,7 @@ pub(crate) use pressure::Pressure;
 pub(crate) use quorum::QUORUM_KEYS;
 pub use quorum::{QuorumClients, QuorumSettings, QuorumTally};
 pub(crate) use reuse::{Order, Reuser, start_reusers, start_routed_reusers};
-pub(crate) use rows::RowUser;
+pub(crate) use rows::{RowUser, RowWrite, queued_rows, row_name};
 pub(crate) use session::{Scope, Session};
 pub(crate) use tags::TagClients;
 
@@ -91,6 +90,7 @@ pub struct Tally {
 pub struct Workload {
     clients: Vec<JoinHandle<()>>,
     tally: Arc<Mutex<Tally>>,
+    settings: WorkloadSettings,
 }
 
 impl Workload {
@@ -105,18 +105,12 @@ impl Workload {
         let tally = Arc::<Mutex<Tally>>::default();
         let client = |number: usize| {
             let rng = cluster.world().rng(&format!("client {number}"));
-            let client = EngineUser {
-                number,
-                rng,
-                settings,
-                skew,
-                written: 0,
-                cluster: cluster.clone(),
-                tally: tally.clone(),
-            };
+            let cluster = cluster.clone();
+            let client =
+                EngineUser { number, rng, settings, skew, written: 0, cluster, tally: tally.clone() };
             tokio::spawn(client.work())
         };
-        Self { clients: (0..settings.clients).map(client).collect(), tally }
+        Self { clients: (0..settings.clients).map(client).collect(), tally, settings }
     }
 
     /// Returns the operation counts so far.
@@ -124,15 +118,14 @@ impl Workload {
         *self.tally.lock()
     }
 
+    /// Returns the longest TTL that the clients set.
+    pub(crate) fn ttl_max(&self) -> Duration {
+        Duration::from_millis(self.settings.ttl_ms_max)
+    }
+
     /// Stops all clients. No operation is interrupted, because clients only wait before an operation.
     pub async fn stop(self) -> Tally {
-        for client in &self.clients {
-            client.abort();
-        }
-        for client in self.clients {
-            // A client only ends by being aborted. A panic in a client ends the whole run.
-            let _ = client.await;
-        }
+        abort_tasks(self.clients).await;
         *self.tally.lock()
     }
 }
@@ -141,9 +134,8 @@ impl Workload {
 pub fn burst(cluster: &Cluster, node: usize, writes: usize) {
     let Some(engine) = cluster.engine(node) else { return };
     for write in 0..writes {
-        let (key, value) =
-            (key_name(write), Bytes::from(format!("burst of {} write {write}", engine.node())));
-        cluster.ledger().lock().issue(key.as_bytes(), &value);
+        let key = key_name(write);
+        let value = issue(cluster, &key, format!("burst of {} write {write}", engine.node()));
         // A refused write is harmless, because it leaves nothing to hand over.
         let _ = engine.set(key.as_bytes(), value, SetOptions::default());
     }
@@ -214,7 +206,7 @@ impl Operation {
 impl EngineUser {
     async fn work(mut self) {
         loop {
-            sleep(Duration::from_millis(self.rng.random_range(1..=self.settings.pause_ms_max))).await;
+            sleep(self.rng.millis(1..=self.settings.pause_ms_max)).await;
             if self.cluster.clients_rest() {
                 continue;
             }
@@ -316,9 +308,7 @@ impl EngineUser {
         let long = self.rng.random_bool(0.01);
         let bytes = self.rng.random_range(0..if long { VALUE_BYTES_MAX } else { 200 });
         value.resize(value.len() + bytes, b'.');
-        let value = Bytes::from(value);
-        self.cluster.ledger().lock().issue(key, &value);
-        engine.set(key, value, SetOptions { expiry, condition })
+        engine.set(key, issue(&self.cluster, key, value), SetOptions { expiry, condition })
     }
 
     fn expiry_ms(&mut self, engine: &Engine) -> u64 {

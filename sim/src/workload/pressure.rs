@@ -1,7 +1,6 @@
 //! Clients that keep the memory of nodes full, so that keys are evicted or tombstones removed all the time.
 
 use rumour::internals::SetExpiry;
-use tokio::task::JoinHandle;
 
 use crate::harness::prelude::*;
 
@@ -29,9 +28,7 @@ impl Pressure {
     }
 
     pub(crate) async fn stop(self) {
-        self.0.abort();
-        // The task only ends by being aborted.
-        let _ = self.0.await;
+        abort_tasks([self.0]).await;
     }
 }
 
@@ -42,12 +39,11 @@ async fn write_fillers(cluster: Cluster, ttl_ms: Option<u64>) {
     let deletes = if rng.random_ratio(1, 3) { 8 } else { 0 };
     cluster.world().parameter("pressure", (pause_ms_max, value_bytes, deletes));
     for count in 0_u64.. {
-        sleep(Duration::from_millis(rng.random_range(1..=pause_ms_max))).await;
+        sleep(rng.millis(1..=pause_ms_max)).await;
         let engine = cluster.responsive().choose(&mut rng).and_then(|node| cluster.engine(*node));
         let Some(engine) = engine.filter(|_| !cluster.clients_rest()) else { continue };
         let key = format!("filler-{}", rng.random_range(0..KEYS));
-        let value = Bytes::from(format!("{count:.<value_bytes$}"));
-        cluster.ledger().lock().issue(key.as_bytes(), &value);
+        let value = issue(&cluster, &key, format!("{count:.<value_bytes$}"));
         let expiry = ttl_ms.map_or(SetExpiry::Clear, |ttl_ms| SetExpiry::At(engine.now_ms() + ttl_ms));
         // A refused filler is harmless, because another one follows.
         let _ = engine.set(key.as_bytes(), value, SetOptions { expiry, ..SetOptions::default() });
@@ -64,11 +60,11 @@ async fn write_fillers(cluster: Cluster, ttl_ms: Option<u64>) {
 async fn write_tombstones(cluster: Cluster, key_bytes: usize) {
     let mut rng = cluster.world().rng("pressure");
     for count in 0_u64.. {
-        sleep(Duration::from_millis(rng.random_range(1..=100))).await;
+        sleep(rng.millis(1..=100)).await;
         let cache = cluster.endpoints().choose(&mut rng).and_then(|node| cluster.cache(*node));
         let Some(cache) = cache.filter(|_| !cluster.clients_rest()) else { continue };
-        let (key, value) = (format!("{count:.<key_bytes$}"), Bytes::from(format!("deleted {count}")));
-        cluster.ledger().lock().issue(key.as_bytes(), &value);
+        let key = format!("{count:.<key_bytes$}");
+        let value = issue(&cluster, &key, format!("deleted {count}"));
         if matches!(cache.set(key.clone(), value).await, Err(CacheError::OutOfMemory)) {
             let detail = format!("{}: {:?}", cache.engine().node(), cache.engine().memory());
             return cluster.violation("tombstones leave room for live data", detail);

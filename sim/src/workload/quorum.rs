@@ -4,7 +4,7 @@
 //! After an eviction, a read may return nothing, or a counter or set that started afresh. It must never
 //! return an older or partial value, unless the loss of the key's slot was reported.
 
-use tokio::task::JoinHandle;
+use futures_util::TryFutureExt;
 
 use super::Session;
 use crate::check::register::{self, Done};
@@ -64,31 +64,19 @@ pub struct QuorumClients {
     state: Arc<Mutex<State>>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct State {
-    registers: BTreeMap<usize, Vec<Written>>,
+    /// The writes to each key.
+    histories: BTreeMap<String, History<Written>>,
     /// The completed reads of each register.
-    shown: BTreeMap<usize, Vec<Done>>,
-    added: BTreeMap<usize, Vec<Written>>,
-    /// For each counter, the start and end time of each acknowledged increment, and the number of attempted
-    /// increments.
-    counted: BTreeMap<usize, (Vec<Range<Instant>>, i64)>,
+    shown: BTreeMap<String, Vec<Done>>,
     writes: u64,
     tally: QuorumTally,
 }
 
-/// A write of a unique value. For a register, a `value` of `None` is a delete.
-#[derive(Debug)]
+/// A write of a unique value. A `value` of `None` is a delete of a register, or an increment of a counter.
 struct Written {
     value: Option<Bytes>,
-    began: Instant,
-    acknowledged: Option<Instant>,
-}
-
-impl Written {
-    fn was_acknowledged_before(&self, time: Instant) -> bool {
-        self.acknowledged.is_some_and(|acknowledged| acknowledged < time)
-    }
 }
 
 struct QuorumUser {
@@ -125,19 +113,14 @@ impl QuorumClients {
 
     /// Stops all clients. Operations in flight may or may not take effect.
     pub async fn stop(self) -> QuorumTally {
-        for client in &self.clients {
-            client.abort();
-        }
-        for client in self.clients {
-            let _ = client.await;
-        }
+        abort_tasks(self.clients).await;
         let state = self.state.lock();
-        let is_intact =
-            |key: usize| self.cluster.ledger().lock().slot_lost(name(REGISTER, key).as_bytes()).is_none();
-        for (key, writes) in state.registers.iter().filter(|(key, _)| is_intact(**key)) {
-            if let Err(detail) = check_order(writes, state.shown.get(key).map_or(&[], Vec::as_slice)) {
-                let detail = format!("{}: {detail}", name(REGISTER, *key));
-                self.cluster.violation("quorum reads return values in one order", detail);
+        for key in state.histories.keys().filter(|name| !name.starts_with('+')) {
+            let shown = state.shown.get(key).map_or(&[][..], Vec::as_slice);
+            if self.cluster.ledger().lock().slot_lost(key.as_bytes()).is_none()
+                && let Err(detail) = check_order(&state.histories[key].calls(), shown)
+            {
+                self.cluster.violation("quorum reads return values in one order", format!("{key}: {detail}"));
             }
         }
         state.tally
@@ -151,9 +134,9 @@ fn name(what: &str, key: usize) -> String {
 
 /// Checks a register's history for linearizability. Writes that were not acknowledged, or not by the end of a
 /// read, are ignored for that read, because one read may see them and the next may not.
-fn check_order(writes: &[Written], shown: &[Done]) -> Result<(), String> {
+fn check_order(writes: &[Call<Written>], shown: &[Done]) -> Result<(), String> {
     let acknowledged = writes.iter().filter_map(|write| {
-        Some(Done { value: write.value.clone()?, began: write.began, ended: write.acknowledged? })
+        Some(Done { value: write.value.clone()?, began: write.sent, ended: write.answered()? })
     });
     let acknowledged: BTreeMap<Bytes, Done> =
         acknowledged.map(|write| (write.value.clone(), write)).collect();
@@ -164,7 +147,7 @@ fn check_order(writes: &[Written], shown: &[Done]) -> Result<(), String> {
 impl QuorumUser {
     async fn work(mut self) {
         loop {
-            sleep(Duration::from_millis(self.rng.random_range(1..=PAUSE_MS_MAX))).await;
+            sleep(self.rng.millis(1..=PAUSE_MS_MAX)).await;
             if self.cluster.clients_rest() {
                 continue;
             }
@@ -199,9 +182,19 @@ impl QuorumUser {
         value
     }
 
-    /// Counts the outcome of a write. Returns the current time if a quorum acknowledged it.
-    fn ended<R>(&self, outcome: &Result<R, Failed>) -> Option<Instant> {
-        self.state.lock().tally.ended(outcome).then(Instant::now)
+    fn history_of(&self, name: &str) -> History<Written> {
+        self.state.lock().histories.entry(name.to_owned()).or_default().clone()
+    }
+
+    /// Runs and records a write, and counts its outcome.
+    async fn write<R>(
+        &self,
+        name: &str,
+        value: Option<Bytes>,
+        call: impl Future<Output = Result<R, Failed>>,
+    ) {
+        let outcome = self.history_of(name).record(Written { value }, call.map_ok(drop)).await;
+        self.state.lock().tally.ended(&outcome);
     }
 
     /// Counts the outcome of a read.
@@ -223,73 +216,50 @@ impl QuorumUser {
 
     async fn set(&mut self, session: &mut Session, key: usize) {
         let (name, text) = (name(REGISTER, key), self.long_value());
-        let value = Bytes::from(text.clone());
-        self.cluster.ledger().lock().issue(name.as_bytes(), &value);
-        let at = self.begin(key, Some(value));
-        let acknowledged = self.ended(&session.set(&name, &text, &[]).await);
-        self.end(key, at, acknowledged);
+        let value = issue(&self.cluster, &name, text.clone());
+        self.write(&name, Some(value), session.set(&name, &text, &[])).await;
     }
 
     async fn remove(&self, session: &mut Session, key: usize) {
-        let at = self.begin(key, None);
-        let acknowledged = self.ended(&session.delete(&name(REGISTER, key)).await);
-        self.end(key, at, acknowledged);
-    }
-
-    /// Records the start of a write to a register, and returns its index.
-    fn begin(&self, key: usize, value: Option<Bytes>) -> usize {
-        let mut state = self.state.lock();
-        let writes = state.registers.entry(key).or_default();
-        writes.push(Written { value, began: Instant::now(), acknowledged: None });
-        writes.len() - 1
-    }
-
-    fn end(&self, key: usize, at: usize, acknowledged: Option<Instant>) {
-        if let Some(written) = self.state.lock().registers.get_mut(&key).and_then(|writes| writes.get_mut(at))
-        {
-            written.acknowledged = acknowledged;
-        }
+        let name = name(REGISTER, key);
+        self.write(&name, None, session.delete(&name)).await;
     }
 
     async fn get(&self, session: &mut Session, key: usize) {
         let began = Instant::now();
         let Some(shown) = self.read(session.get(&name(REGISTER, key)).await) else { return };
-        let mut state = self.state.lock();
-        let writes = state.registers.get(&key).map(Vec::as_slice).unwrap_or_default();
+        let history = self.history_of(&name(REGISTER, key));
+        let writes = history.calls();
         // If the read returned nothing, any of several deletes may be the cause.
         let shown_writes: Vec<_> = writes.iter().filter(|write| write.value == shown).collect();
         // A write was missed if it was acknowledged before the read began, and began after the returned write
         // was acknowledged.
         let missed = writes.iter().rfind(|write| {
             write.value != shown
-                && write.was_acknowledged_before(began)
-                && shown_writes.iter().all(|shown| shown.was_acknowledged_before(write.began))
+                && write.was_answered_before(began)
+                && shown_writes.iter().all(|shown| shown.was_answered_before(write.sent))
         });
         let Some(missed) = missed else {
             let read = shown.map(|value| Done { value, began, ended: Instant::now() });
-            state.shown.entry(key).or_default().extend(read);
+            self.state.lock().shown.entry(name(REGISTER, key)).or_default().extend(read);
             return;
         };
         let (name, ledger) = (name(REGISTER, key), self.cluster.ledger().lock());
         let is_excused = match &shown {
             None => ledger.was_evicted(name.as_bytes()),
             Some(_) => {
-                ledger.outlived_eviction(name.as_bytes(), missed.began, |copy| copy.live_value(0) == shown)
+                ledger.outlived_eviction(name.as_bytes(), missed.sent, |copy| copy.live_value(0) == shown)
             }
         };
-        if !is_excused && ledger.slot_lost(name.as_bytes()) < Some(missed.began) {
+        if !is_excused && ledger.slot_lost(name.as_bytes()) < Some(missed.sent) {
             self.missed(REGISTER, key, session, &format!("read {shown:?} and not {:?}", missed.value));
         }
     }
 
     async fn add(&self, session: &mut Session, key: usize) {
-        let (value, began) = (self.value(), Instant::now());
-        let acknowledged = self.ended(&session.insert(&name(SET, key), &value).await);
-        self.state.lock().added.entry(key).or_default().push(Written {
-            value: Some(value.into()),
-            began,
-            acknowledged,
-        });
+        let name = name(SET, key);
+        let value = self.value();
+        self.write(&name, Some(value.clone().into()), session.insert(&name, &value)).await;
     }
 
     async fn list(&self, session: &mut Session, key: usize) {
@@ -297,8 +267,8 @@ impl QuorumUser {
         let Some(shown) = self.read(session.members(&name(SET, key)).await) else {
             return;
         };
-        let state = self.state.lock();
-        let added = state.added.get(&key).map(Vec::as_slice).unwrap_or_default();
+        let history = self.history_of(&name(SET, key));
+        let added = history.calls();
         let (name, ledger) = (name(SET, key), self.cluster.ledger().lock());
         let name = name.as_bytes();
         let lives: Origins =
@@ -313,9 +283,9 @@ impl QuorumUser {
         if shown.is_empty() && ledger.was_evicted(name) {
             return;
         }
-        let mut acknowledged = added.iter().filter(|add| add.was_acknowledged_before(began));
+        let mut acknowledged = added.iter().filter(|add| add.was_answered_before(began));
         let missed = acknowledged.rfind(|add| {
-            add.value.as_ref().is_some_and(|member| !shown.contains(member) && !is_excused(member, add.began))
+            add.value.as_ref().is_some_and(|member| !shown.contains(member) && !is_excused(member, add.sent))
         });
         if let Some(missed) = missed {
             self.missed(SET, key, session, &format!("did not read {:?}", missed.value));
@@ -323,18 +293,13 @@ impl QuorumUser {
     }
 
     async fn count(&self, session: &mut Session, key: usize) {
-        self.state.lock().counted.entry(key).or_default().1 += 1;
-        let began = Instant::now();
-        let outcome = session.add(&name(COUNTER, key), 1).await;
-        if let Some(acknowledged) = self.ended(&outcome) {
-            self.state.lock().counted.entry(key).or_default().0.push(began..acknowledged);
-        }
+        let name = name(COUNTER, key);
+        self.write(&name, None, session.add(&name, 1)).await;
     }
 
     async fn total(&self, session: &mut Session, key: usize) {
         let began = Instant::now();
         let Some(shown) = self.read(session.total(&name(COUNTER, key)).await) else { return };
-        let state = self.state.lock();
         // The counter may have started afresh at its last loss. The ledger checks that each of its lives is
         // complete.
         let last_loss = {
@@ -344,11 +309,10 @@ impl QuorumUser {
             }
             ledger.last_loss(name.as_bytes()).max(ledger.slot_lost(name.as_bytes()))
         };
-        let must_count = |add: &&Range<Instant>| Some(add.start) > last_loss && add.end < began;
-        let (acknowledged, tried) = state.counted.get(&key).map_or((0, 0), |(acknowledged, tried)| {
-            (acknowledged.iter().filter(must_count).count() as i64, *tried)
-        });
-        drop(state);
+        let history = self.history_of(&name(COUNTER, key));
+        let must_count = |add: &&Call<Written>| Some(add.sent) > last_loss && add.was_answered_before(began);
+        let acknowledged = history.calls().iter().filter(must_count).count() as i64;
+        let tried = history.len() as i64;
         if !(acknowledged..=tried).contains(&shown) {
             let detail = format!("{shown} is not between {acknowledged} and {tried}");
             self.missed(COUNTER, key, session, &detail);

@@ -160,7 +160,7 @@ impl Reuser {
             self.expect(kind.write, &element, &self.answer(kind.written)).await?;
         }
         // A write that lost to the old record disappears when the owners next exchange their states.
-        sleep(Duration::from_millis(self.rng.random_range(0..1_500))).await;
+        sleep(self.rng.millis(0..1_500)).await;
         self.expect(kind.read, "", &self.answer(kind.shown)).await?;
         self.expect("PTTL K", "", "-1").await?;
         match (self.rng.random_range(0..4), kind.remove) {
@@ -217,7 +217,7 @@ impl Reuser {
         let command = Vec::from_iter(template.split(' ').map(word));
         let (node, outcome) = loop {
             if !self.is_healthy {
-                sleep(Duration::from_millis(self.rng.random_range(1..200))).await;
+                sleep(self.rng.millis(1..200)).await;
             }
             let node = self.cluster.all_running().choose(&mut self.rng).copied();
             let Some(node) = node.filter(|_| !self.cluster.clients_rest()) else { continue };

@@ -1,8 +1,6 @@
 //! A client of a namespace with a source. The ledger cannot follow such keys, so the client compares them with the source.
 
 use super::Session;
-use crate::cluster::ROW_PREFIX;
-use crate::features::Feature;
 use crate::harness::prelude::*;
 use crate::table::{TIME_LIMIT, Table};
 
@@ -15,23 +13,24 @@ const SKEW: Duration = Duration::from_secs(1);
 pub(crate) struct RowUser {
     cluster: Cluster,
     table: Table,
-    writes: Arc<Mutex<BTreeMap<usize, Vec<Write>>>>,
+    writes: History<RowWrite>,
 }
 
-struct Write {
+/// A write of a key that has a source.
+pub(crate) struct RowWrite {
+    pub(crate) key: usize,
+    pub(crate) node: usize,
     /// `None` is a delete.
-    value: Option<Bytes>,
-    began: Instant,
-    answered: Option<Instant>,
+    pub(crate) value: Option<Bytes>,
 }
 
-fn name(key: usize) -> String {
+pub(crate) fn row_name(key: usize) -> String {
     format!("{ROW_PREFIX}{key}")
 }
 
 impl RowUser {
     pub(crate) fn new(cluster: &Cluster, table: Table) -> Self {
-        Self { cluster: cluster.clone(), table, writes: Arc::default() }
+        Self { cluster: cluster.clone(), table, writes: History::default() }
     }
 
     /// Starts the client, which runs until its task is aborted.
@@ -42,7 +41,7 @@ impl RowUser {
     async fn work(self) {
         let mut rng = self.cluster.world().rng("row client");
         for count in 0_u64.. {
-            sleep(Duration::from_millis(rng.random_range(1..300))).await;
+            sleep(rng.millis(1..300)).await;
             let Some(&node) = self.cluster.endpoints().choose(&mut rng) else { continue };
             let Some((cache, process)) = self.cluster.client(node).zip(self.cluster.process(node)) else {
                 continue;
@@ -54,10 +53,10 @@ impl RowUser {
             let key = rng.random_range(0..KEYS);
             let call = async {
                 match rng.random_range(0..8) {
-                    0 => self.write(session, key, None).await,
-                    1..4 => self.write(session, key, Some(format!("row write {count}"))).await,
+                    0 => self.write(node, session, key, None).await,
+                    1..4 => self.write(node, session, key, Some(format!("row write {count}"))).await,
                     // A read loads a missing key, which races with the writes.
-                    _ => drop(session.get(&name(key)).await),
+                    _ => drop(session.get(&row_name(key)).await),
                 }
             };
             // A Rust call runs in its caller's task, which must not outlive a crash of the node's process.
@@ -65,39 +64,32 @@ impl RowUser {
         }
     }
 
-    async fn write(&self, session: &mut Session, key: usize, value: Option<String>) {
-        let write = Write { value: value.clone().map(Bytes::from), began: Instant::now(), answered: None };
-        self.writes.lock().entry(key).or_default().push(write);
-        let outcome = match value {
-            Some(value) => session.set(&name(key), &value, &[]).await,
-            None => session.delete(&name(key)).await.map(drop),
+    async fn write(&self, node: usize, session: &mut Session, key: usize, value: Option<String>) {
+        let write = RowWrite { key, node, value: value.clone().map(Bytes::from) };
+        let call = async {
+            match value {
+                Some(value) => session.set(&row_name(key), &value, &[]).await,
+                None => session.delete(&row_name(key)).await.map(drop),
+            }
         };
-        if outcome.is_ok() {
+        if self.writes.record(write, call).await.is_ok() {
             self.cluster.exercise(Feature::Sources);
-            let mut writes = self.writes.lock();
-            let write = writes.get_mut(&key).and_then(|writes| writes.last_mut());
-            write.into_iter().for_each(|write| write.answered = Some(Instant::now()));
         }
-    }
-
-    /// Describes a node whose queue for the source is not empty.
-    pub(crate) fn queued(&self) -> Option<String> {
-        self.cluster.engines().find_map(|engine| {
-            let source = engine.status().sources.into_values().find(|source| source.queued > 0)?;
-            Some(format!("{}: {source:?}", engine.node()))
-        })
     }
 
     /// Describes a row that is older than an answered write. A queued write is lost with the servers that hold it.
     pub(crate) fn lost_write(&self) -> Option<String> {
-        self.writes.lock().iter().filter(|(key, _)| !self.may_be_lost(**key)).find_map(|(key, writes)| {
+        let calls = self.writes.calls();
+        (0..KEYS).filter(|key| !self.may_be_lost(*key)).find_map(|key| {
             let row = self.table.row(key.to_string().as_bytes());
-            let latest = writes.iter().rfind(|write| write.answered.is_some())?;
+            let writes = || calls.iter().filter(|write| write.key == key);
+            let latest = writes().rfind(|write| write.outcome.is_ok())?;
             // The source may apply a call that failed until its time limit has passed twice.
-            let may_win =
-                |write: &&Write| write.answered.is_none_or(|at| at + 2 * TIME_LIMIT + SKEW >= latest.began);
-            let is_right = writes.iter().filter(may_win).any(|write| write.value == row);
-            (!is_right).then(|| format!("{} is {row:?} after {:?}", name(*key), latest.value))
+            let may_win = |write: &&Call<RowWrite>| {
+                write.answered().is_none_or(|at| at + 2 * TIME_LIMIT + SKEW >= latest.sent)
+            };
+            let is_right = writes().filter(may_win).any(|write| write.value == row);
+            (!is_right).then(|| format!("{} is {row:?} after {:?}", row_name(key), latest.value))
         })
     }
 
@@ -107,14 +99,10 @@ impl RowUser {
         for node in self.cluster.all_running() {
             let cache = self.cluster.cache(node)?;
             for key in (0..KEYS).filter(|key| !self.may_be_lost(*key)) {
-                let shown = cache.get(name(key)).await;
+                let shown = cache.get(row_name(key)).await;
                 let row = self.table.row(key.to_string().as_bytes());
                 if shown.as_ref() != Ok(&row) {
-                    return Some(format!(
-                        "{} shows {shown:?} at {} and is {row:?}",
-                        name(key),
-                        node_name(node)
-                    ));
+                    return Some(format!("{} shows {shown:?} at n{node} and is {row:?}", row_name(key)));
                 }
             }
         }
@@ -123,6 +111,14 @@ impl RowUser {
 
     fn may_be_lost(&self, key: usize) -> bool {
         let ledger = self.cluster.ledger().lock();
-        ledger.has_crash() || ledger.slot_lost(name(key).as_bytes()).is_some()
+        ledger.has_crash() || ledger.slot_lost(row_name(key).as_bytes()).is_some()
     }
+}
+
+/// Describes a node whose queue for the source is not empty.
+pub(crate) fn queued_rows(cluster: &Cluster) -> Option<String> {
+    cluster.engines().find_map(|engine| {
+        let source = engine.status().sources.into_values().find(|source| source.queued > 0)?;
+        Some(format!("{}: {source:?}", engine.node()))
+    })
 }

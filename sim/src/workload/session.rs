@@ -1,14 +1,9 @@
 //! One set of cache operations, which a client sends either through the Rust API or through a Redis
 //! connection. The checks do not depend on which one it uses.
 
-use crate::harness::{Connection, Failed, Reply};
-use std::collections::BTreeSet;
-use std::time::Duration;
+use crate::harness::prelude::*;
 
-use bytes::Bytes;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rumour::{Cache, CacheError, Consistency, NodeId};
+use rumour::NodeId;
 
 /// A client's access to one node at one consistency level.
 pub(crate) struct Session {

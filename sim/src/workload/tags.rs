@@ -80,7 +80,7 @@ impl TagClients {
 
     async fn work(self, mut rng: SmallRng, reads_per_write: u32) {
         loop {
-            sleep(Duration::from_millis(rng.random_range(1..120))).await;
+            sleep(rng.millis(1..120)).await;
             let running = self.cluster.endpoints();
             let Some(&node) = running.choose(&mut rng).filter(|_| !self.cluster.clients_rest()) else {
                 continue;
@@ -105,8 +105,7 @@ impl TagClients {
         let key = draw_key(rng);
         let tags = Vec::from_iter(TAGS.into_iter().filter(|_| rng.random_ratio(1, 3)).map(str::to_owned));
         let text = format!("tagged write {}", self.records.lock().written.len());
-        let value = Bytes::from(text.clone());
-        self.cluster.ledger().lock().issue(key.as_bytes(), &value);
+        let value = issue(&self.cluster, &key, text.clone());
         let written = Written { key: key.clone(), tags: tags.clone(), ended: None };
         self.records.lock().written.insert(value.clone(), written);
         // The result does not matter, because even a failed write may become visible.

@@ -3,8 +3,7 @@
 use std::collections::VecDeque;
 
 use super::plan::Variant;
-use super::{MEMORY_BYTES, Run, SECOND};
-use crate::harness::prelude::*;
+use super::*;
 
 /// The first total of a hot key. A key that was reset does not reach it again.
 const START: i64 = 1_000_000;
@@ -77,7 +76,7 @@ impl<'a> Data<'a> {
     pub(super) fn connect(&self, level: Consistency) -> Option<Endpoint> {
         let cluster = &self.run.cluster;
         let mut ready = cluster.running();
-        ready.retain(|node| cluster.engine(*node).is_some_and(|engine| engine.check_ready().is_ok()));
+        ready.retain(|node| cluster.is_ready(*node));
         let node = *ready.choose(&mut *self.run.rng.borrow_mut())?;
         self.connect_to(node, level)
     }
@@ -170,9 +169,8 @@ impl<'a> Data<'a> {
         for ((key, Expected { values, history }), reply) in self.strings.borrow().iter().zip(replies) {
             let value = reply.value().ok()?;
             let is_right = values.contains(&value) || value.is_none() && self.may_be_evicted();
-            require(cluster, is_right, "every answered write and delete survives", || {
-                format!("{key} is {value:?} at n{node}, after{history}")
-            });
+            let rule = "every answered write and delete survives";
+            ensure!(cluster, is_right, rule, "{key} is {value:?} at n{node}, after{history}");
         }
         for number in 0..self.run.setup.hot_keys {
             let command = self.increment_command(number, 0);
@@ -256,8 +254,7 @@ impl<'a> Data<'a> {
     async fn increment_all(&self, client: &mut Endpoint) -> Option<()> {
         let numbers = 0..self.run.setup.hot_keys;
         let commands = Vec::from_iter(numbers.clone().map(|number| self.increment_command(number, 1)));
-        let words = Vec::from_iter(commands.iter().map(|command| Vec::from_iter(command.split(' '))));
-        let pipeline = Vec::from_iter(words.iter().map(Vec::as_slice));
+        let pipeline = Vec::from_iter(commands.iter().map(|command| words(command)));
         let replies = timeout(REPLY_BOUND, client.connection.send(&pipeline)).await;
         self.run.note(format_args!("client increments all hot keys at {}: {replies:?}", client.incarnation));
 
@@ -278,10 +275,11 @@ impl<'a> Data<'a> {
         // An overdue node reports its loss only when it has exited. If it reports none, the final check finds the reset.
         let is_report_pending =
             self.run.setup.variant == Variant::Overdue && !self.run.stopping.borrow().is_empty();
+        let rule = "keys in use are not reset";
         require(
             &self.run.cluster,
             total > START || self.run.may_lose.get() || is_report_pending,
-            "keys in use are not reset",
+            rule,
             || format!("{command} returns {total} at {}, {:?}", client.incarnation, client.level),
         );
         Some(())
@@ -301,7 +299,7 @@ impl<'a> Data<'a> {
         let Endpoint { connection, node, incarnation, level } = client;
         let cluster = &self.run.cluster;
         let sent_ms = self.run.now_ms();
-        let reply = connection.call(&Vec::from_iter(command.split(' '))).await;
+        let reply = connection.run(command).await;
         let event = format!("{command:.60} sent to {incarnation} at {sent_ms} ms, {level:?}: {reply:?}");
         self.run.note(format_args!("client {event:.400}"));
         let remains = cluster.watch(*node).is_some_and(|watch| watch.label() == incarnation.as_str());

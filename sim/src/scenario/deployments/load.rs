@@ -1,11 +1,8 @@
 //! Runs each variant's clients and delays beside the orchestrator.
 
-use futures_util::FutureExt;
-
 use super::clients::Data;
 use super::plan::{Phase, SMALL_FILLER_BYTES, Variant};
-use super::{Run, SECOND};
-use crate::harness::prelude::*;
+use super::*;
 
 const QUORUM_WRITERS: usize = 5;
 const DISTANT_WRITERS: usize = 4;
@@ -65,7 +62,7 @@ impl Run {
         let cluster = &self.cluster;
         let network = cluster.world().network();
         let draw_ms = |max: u64| self.rng.borrow_mut().random_range(100..=max);
-        let normal = LinkFaults { latency_ms: self.setup.latency_ms, ..LinkFaults::NONE };
+        let normal = LinkFaults::latency(self.setup.latency_ms);
         while !is_done() {
             network.set_faults(LinkFaults { jitter_ms: draw_ms(250), ..normal });
             let Some(node) = cluster.running().choose(&mut *self.rng.borrow_mut()).copied() else { break };

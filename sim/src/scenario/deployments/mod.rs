@@ -11,24 +11,19 @@ mod plan;
 mod snapshots;
 
 use std::fmt;
-use std::num::NonZeroUsize;
 
 use rumour::NodeBuilder;
-use rumour::snapshot::SnapshotSettings;
 
 use self::clients::Data;
 use self::plan::{Folders, Goal, Phase, Setup, Timetable, Variant};
 use crate::check::Tracer;
 use crate::harness::prelude::*;
-use crate::net::node_address;
 
 pub(super) const GRACEFUL: Scenario = Scenario {
     name: "deployments",
     summary: "nodes stop, leave, join and restart in any order: nothing is lost, and the remaining nodes answer",
-    nodes_default: 6,
-    nodes_min: 1,
     evidence: &[WRITE],
-    script: |world, nodes_max| Box::pin(script(world, nodes_max, Variant::Graceful)),
+    ..Scenario::on(6, |world, nodes_max| Box::pin(script(world, nodes_max, Variant::Graceful))).down_to(1)
 };
 
 pub(super) const KILLED: Scenario = Scenario {
@@ -56,19 +51,15 @@ pub(super) const STOP_FIRST: Scenario = Scenario {
 pub(super) const SLOW: Scenario = Scenario {
     name: "deployments-slow",
     summary: "nodes leave and join a full cluster on overloaded machines: counters and hashes in use are not reset",
-    nodes_default: 5,
-    nodes_min: 4,
     evidence: &[WRITE, EVICTION],
-    script: |world, nodes| Box::pin(script(world, nodes, Variant::Slow)),
+    ..Scenario::on(5, |world, nodes| Box::pin(script(world, nodes, Variant::Slow))).down_to(4)
 };
 
 pub(super) const IN_FLIGHT: Scenario = Scenario {
     name: "deployments-in-flight",
     summary: "writes are in flight during handovers and a large snapshot: each reaches its quorum, and none is saved in part",
-    nodes_default: 2,
-    nodes_min: 2,
     evidence: &[WRITE],
-    script: |world, nodes| Box::pin(script(world, nodes, Variant::InFlight)),
+    ..Scenario::on(2, |world, nodes| Box::pin(script(world, nodes, Variant::InFlight)))
 };
 
 pub(super) const DISTANT: Scenario = Scenario {
@@ -87,7 +78,6 @@ pub(super) const OVERDUE: Scenario = Scenario {
     ..DISTANT
 };
 
-const SECOND: Duration = Duration::from_secs(1);
 /// The memory limit in a full cluster. All keys but the fillers fit into one node.
 const MEMORY_BYTES: usize = 250_000;
 
@@ -135,31 +125,24 @@ async fn script(world: World, nodes_max: usize, variant: Variant) -> Figures {
     }
     let run = Run::new(&setup.replicas.into_iter().fold(world, World::with_replicas), setup, &plan);
     let is_complete = run.deploy(&plan).await.is_some();
-    require(&run.cluster, is_complete, "a deployment completes", || {
-        "a wait or a client's check failed".to_owned()
-    });
+    let rule = "a deployment completes";
+    require(&run.cluster, is_complete, rule, || "a wait or a client's check failed".to_owned());
     if variant == Variant::StopFirst {
         run.check_debt_copies(plan.names);
     }
-    let figures = Figures {
-        acked_writes: run.acked_writes.get(),
-        evicted: run.cluster.evicted(),
-        ..Figures::default()
-    };
-    run.cluster.end().await;
-    figures
+    Figures { acked_writes: run.acked_writes.get(), ..end(&run.cluster).await }
 }
 
 impl Run {
     fn new(world: &World, setup: Setup, plan: &Timetable) -> Self {
         let names = plan.names;
-        world.network().set_faults(LinkFaults { latency_ms: setup.latency_ms, ..LinkFaults::NONE });
+        world.network().set_faults(LinkFaults::latency(setup.latency_ms));
         let tuning =
             Tuning { rebalance_after: Duration::from_secs(setup.rebalance_after_s), ..Tuning::default() };
         let cluster = Cluster::new(world.clone(), names, tuning, Writers::Anyone);
         if let Some(policy) = setup.eviction {
             let limit = MemoryLimit { bytes: Some(MEMORY_BYTES as u64), policy };
-            (0..names).for_each(|node| cluster.limit_memory(node, limit));
+            cluster.limit_all(limit);
         }
         if setup.uses_locks {
             cluster.use_locks();
@@ -232,9 +215,8 @@ impl Run {
             if self.may_lose.take() {
                 data = Data::preload(self).await?;
             } else if !self.has_overdue_stop.get() {
-                require(&self.cluster, losses.is_empty(), "a deployment loses no slots", || {
-                    losses.join(", ")
-                });
+                let rule = "a deployment loses no slots";
+                require(&self.cluster, losses.is_empty(), rule, || losses.join(", "));
             }
             data.check().await?;
             self.cluster.check_quorums().await;
@@ -252,9 +234,8 @@ impl Run {
     fn check_debt_copies(&self, nodes: usize) {
         let copies = self.tracer.debt_copies_max();
         self.cluster.world().parameter("copies of a large debt", copies);
-        require(&self.cluster, copies <= 3 * nodes, "repairs do not repeat large debts", || {
-            format!("a node was sent the same debt {copies} times")
-        });
+        let rule = "repairs do not repeat large debts";
+        ensure!(&self.cluster, copies <= 3 * nodes, rule, "a node was sent the same debt {copies} times");
     }
 
     async fn take_lock(&self) -> Option<()> {

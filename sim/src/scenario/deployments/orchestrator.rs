@@ -1,14 +1,10 @@
 //! Starts, signals and kills nodes, and waits for them. After a kill, it runs the commands that their status names.
 
-use std::num::NonZeroUsize;
-use std::pin::pin;
-
 use rumour::status::BlockReason;
 
 use super::clients::Data;
 use super::plan::{Action, Folders, Goal, Phase, ROLLING, Step, Variant};
-use super::{Discovery, Run, SECOND};
-use crate::harness::prelude::*;
+use super::*;
 
 const ALL_STOP_BOUND: Duration = Duration::from_secs(5);
 const ORDINARY_STOP_BOUND: Duration = Duration::from_secs(2);
@@ -36,9 +32,8 @@ impl Run {
 
         if self.setup.variant == Variant::Distant && self.were_signals_simultaneous() {
             let changes = self.configuration_number() - before;
-            require(&self.cluster, changes == 1, "simultaneous stops move slots once", || {
-                format!("the members changed {changes} times")
-            });
+            let rule = "simultaneous stops move slots once";
+            ensure!(&self.cluster, changes == 1, rule, "the members changed {changes} times");
         }
         Some(())
     }
@@ -139,12 +134,10 @@ impl Run {
         } else if !self.has_killed.get() {
             require(cluster, matches!(result, Ok(Ok(()))), "a graceful exit succeeds", || event.clone());
             let waited = self.all_stop_since.get().map_or(Duration::ZERO, |since| since.elapsed());
-            require(
-                cluster,
-                waited <= ALL_STOP_BOUND + self.snapshot_bound(),
-                "a stop of all nodes ends soon",
-                || format!("{event}, {waited:?} after the last signal"),
-            );
+            let rule = "a stop of all nodes ends soon";
+            require(cluster, waited <= ALL_STOP_BOUND + self.snapshot_bound(), rule, || {
+                format!("{event}, {waited:?} after the last signal")
+            });
         }
         began.elapsed()
     }

@@ -132,7 +132,7 @@ impl Setup {
                 eviction: pick(rng, &[None, Some(policy), Some(policy)]),
                 latency_ms: 80,
                 handover_timeout: Some(if variant == Variant::Overdue {
-                    Duration::from_millis(rng.random_range(1..20_000))
+                    rng.millis(1..20_000)
                 } else {
                     RECIPE_HANDOVER_TIMEOUT
                 }),
@@ -335,8 +335,4 @@ impl Timetable {
 
 fn each(nodes: &[usize], action: Action) -> Vec<(usize, Action)> {
     nodes.iter().map(|node| (*node, action)).collect()
-}
-
-fn pick<T: Copy>(rng: &mut SmallRng, choices: &[T]) -> T {
-    choices[rng.random_range(0..choices.len())]
 }

@@ -1,11 +1,8 @@
 //! Checks that a snapshot which is taken beside writes holds each of them whole.
 
-use futures_util::FutureExt;
-
 use super::clients::Data;
 use super::plan::Goal;
-use super::{Run, SECOND};
-use crate::harness::prelude::*;
+use super::*;
 
 /// More than one file of a snapshot holds.
 const BALLAST_MIB: usize = 9;
@@ -73,7 +70,7 @@ impl Run {
     pub(super) async fn take_snapshot(&self) -> Option<()> {
         let taken = self.cluster.engines().next()?.take_cluster_snapshot().await;
         self.note(format_args!("snapshot: {taken:?}"));
-        require(&self.cluster, taken.is_ok(), "a healthy cluster takes a snapshot", || format!("{taken:?}"));
+        ensure!(&self.cluster, taken.is_ok(), "a healthy cluster takes a snapshot", "{taken:?}");
         taken.ok().map(drop)
     }
 }

@@ -1,19 +1,15 @@
 //! Changes to keys that one owner has evicted and others still hold.
 
-use super::keys::{Key, Shown, expect, expect_everywhere, keys, names};
-use super::{
-    EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, isolate, play, reconnect,
-};
-use crate::harness::prelude::*;
+use super::*;
 
 pub(in crate::scenario) const ORPHAN_DELTA: Scenario = Scenario {
     name: "orphan-delta",
     summary: "a delta reaches an evicted counter or hash, then the last full copy disappears: reads return \
               no fragment",
-    nodes_default: 3,
-    nodes_min: 3,
-    evidence: EVICTED,
-    script: |world, _| play(cluster_of(&world, &[LARGE, SMALL, SMALL], Tuning::default()), orphan_delta),
+    evidence: &[EVICTION],
+    ..Scenario::on(3, |world, _| {
+        play(cluster_of(&world, &[LARGE, SMALL, SMALL], Tuning::default()), orphan_delta)
+    })
 };
 
 pub(in crate::scenario) const MISSED_START: Scenario = Scenario {
@@ -38,10 +34,8 @@ const EVICTORS: [usize; 2] = [1, 2];
 /// Starts the cluster and leaves the only copy of each key with the holder.
 async fn leave_one_copy(cluster: &Cluster, keys: &[Key]) -> Result<(), Setback> {
     found(cluster, 3).await;
-    let holder = cache_of(cluster, HOLDER)?.with(Consistency::All);
-    for key in keys {
-        key.write_old(&holder).await?;
-    }
+    let holder = cluster.try_cache(HOLDER)?.with(Consistency::All);
+    write_old(&holder, keys).await?;
     sleep(SPREAD).await;
     evict(cluster, HOLDER, &EVICTORS, &names(keys)).await
 }
@@ -50,32 +44,24 @@ async fn orphan_delta(cluster: &Cluster) -> Result<(), Setback> {
     let mut rng = cluster.world().rng("events");
     let keys: Vec<Key> = keys(12).into_iter().filter(|key| !key.is_string()).collect();
     leave_one_copy(cluster, &keys).await?;
-    let holder = cache_of(cluster, HOLDER)?;
-    for key in &keys {
-        key.extend(&holder).await?;
-    }
+    let holder = cluster.try_cache(HOLDER)?;
+    extend(&holder, &keys).await?;
     sleep(Duration::from_millis(20)).await;
     // An owner may fetch an evicted key that is in use again, so the check fails only if all keys are back.
     let is_everywhere = |key: &Key| EVICTORS.iter().all(|node| cluster.stores(*node, key.name.as_bytes()));
     let rule = "a delta does not bring back an evicted key";
-    require(cluster, !keys.iter().all(is_everywhere), rule, || format!("{:?}", names(&keys)));
-    sleep(Duration::from_millis(rng.random_range(0..480))).await;
+    ensure!(cluster, !keys.iter().all(is_everywhere), rule, "{:?}", names(&keys));
+    sleep(rng.millis(0..480)).await;
     if rng.random() {
         cluster.crash(HOLDER);
     } else {
         cluster.stop(HOLDER).await?;
     }
-    sleep(Duration::from_millis(rng.random_range(0..15_000))).await;
+    sleep(rng.millis(0..15_000)).await;
     let whole_or_miss = [Shown::Extended, Shown::Miss];
     expect_everywhere(cluster, &keys, &whole_or_miss, NO_FRAGMENT).await;
-    expect(
-        cluster,
-        &cache_of(cluster, EVICTORS[0])?.with(Consistency::Quorum),
-        &keys,
-        &whole_or_miss,
-        NO_FRAGMENT,
-    )
-    .await;
+    let reader = cluster.try_cache(EVICTORS[0])?.with(Consistency::Quorum);
+    expect(cluster, &reader, &keys, &whole_or_miss, NO_FRAGMENT).await;
     start(cluster, HOLDER).await;
     Ok(())
 }
@@ -83,26 +69,20 @@ async fn orphan_delta(cluster: &Cluster) -> Result<(), Setback> {
 async fn missed_start(cluster: &Cluster) -> Result<(), Setback> {
     let keys: Vec<Key> = keys(12).into_iter().filter(|key| !key.is_string()).collect();
     found(cluster, 3).await;
-    let (starter, extender) = (cache_of(cluster, EVICTORS[0])?, cache_of(cluster, EVICTORS[1])?);
+    let (starter, extender) = (cluster.try_cache(EVICTORS[0])?, cluster.try_cache(EVICTORS[1])?);
     // The holder has an earlier life of half of the keys, and may keep it because it cannot evict.
     let (reused, unknown) = keys.split_at(keys.len() / 2);
-    for key in reused {
-        key.write_new(&starter.with(Consistency::All)).await?;
-    }
+    write_new(&starter.with(Consistency::All), reused).await?;
     sleep(SPREAD).await;
     isolate(cluster, HOLDER);
     for key in reused {
         starter.delete(&key.name).await?;
     }
-    for key in &keys {
-        key.write_old(&starter).await?;
-    }
+    write_old(&starter, &keys).await?;
     sleep(SPREAD).await;
-    for key in &keys {
-        key.extend(&extender).await?;
-    }
+    extend(&extender, &keys).await?;
     evict(cluster, EVICTORS[0], &EVICTORS, &names(&keys)).await?;
-    sleep(Duration::from_millis(cluster.world().rng("events").random_range(0..15_000))).await;
+    sleep(cluster.world().rng("events").millis(0..15_000)).await;
     reconnect(cluster, HOLDER);
     // The extensions arrive first.
     cluster.cut(Cut::BothWays, &[HOLDER], &EVICTORS[..1]);
@@ -120,13 +100,11 @@ async fn absent_key(cluster: &Cluster) -> Result<(), Setback> {
     const TTL: Duration = Duration::from_secs(1);
     let keys = keys(9);
     leave_one_copy(cluster, &keys).await?;
-    sleep(Duration::from_millis(cluster.world().rng("events").random_range(0..25_000))).await;
-    let evictor = cache_of(cluster, EVICTORS[0])?;
+    sleep(cluster.world().rng("events").millis(0..25_000)).await;
+    let evictor = cluster.try_cache(EVICTORS[0])?;
     let (extended, removed) = keys.split_at(3);
     let (deleted, expired) = removed.split_at(3);
-    for key in extended {
-        key.extend(&evictor).await?;
-    }
+    extend(&evictor, extended).await?;
     for key in deleted {
         evictor.delete(&key.name).await?;
     }
@@ -137,6 +115,6 @@ async fn absent_key(cluster: &Cluster) -> Result<(), Setback> {
     const RULE: &str = "a write to an evicted key reaches the copies of other owners";
     expect_everywhere(cluster, removed, &[Shown::Miss], RULE).await;
     expect_everywhere(cluster, extended, &[Shown::Extended, Shown::Miss], RULE).await;
-    expect(cluster, &cache_of(cluster, HOLDER)?, extended, &[Shown::Extended], RULE).await;
+    expect(cluster, &cluster.try_cache(HOLDER)?, extended, &[Shown::Extended], RULE).await;
     Ok(())
 }

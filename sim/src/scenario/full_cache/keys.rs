@@ -1,6 +1,6 @@
 //! Strings, counters and hashes whose old, new and partial states can be told apart.
 
-use crate::harness::prelude::*;
+use super::*;
 
 /// The number of fields in an old hash, and the value of an old counter.
 const PARTS: i64 = 11;
@@ -48,6 +48,30 @@ pub(super) fn keys(count: usize) -> Vec<Key> {
     (0..count).zip([Shape::String, Shape::Counter, Shape::Hash].into_iter().cycle()).map(key).collect()
 }
 
+/// Writes the old state of each key in turn.
+pub(super) async fn write_old(cache: &Cache, keys: &[Key]) -> Result<(), CacheError> {
+    for key in keys {
+        key.write_old(cache).await?;
+    }
+    Ok(())
+}
+
+/// Writes the new state of each key in turn.
+pub(super) async fn write_new(cache: &Cache, keys: &[Key]) -> Result<(), CacheError> {
+    for key in keys {
+        key.write_new(cache).await?;
+    }
+    Ok(())
+}
+
+/// Extends each key in turn.
+pub(super) async fn extend(cache: &Cache, keys: &[Key]) -> Result<(), CacheError> {
+    for key in keys {
+        key.extend(cache).await?;
+    }
+    Ok(())
+}
+
 pub(super) fn names(keys: &[Key]) -> Vec<String> {
     keys.iter().map(|key| key.name.clone()).collect()
 }
@@ -57,7 +81,7 @@ impl Key {
         self.shape == Shape::String
     }
 
-    pub(super) async fn write_old(&self, cache: &Cache) -> Result<(), CacheError> {
+    async fn write_old(&self, cache: &Cache) -> Result<(), CacheError> {
         match self.shape {
             Shape::String => cache.set(self.name.clone(), "old").await.map(drop),
             Shape::Counter => cache.counter(self.name.clone()).add(PARTS).await.map(drop),
@@ -71,7 +95,7 @@ impl Key {
     }
 
     /// Deletes the key and writes it again.
-    pub(super) async fn write_new(&self, cache: &Cache) -> Result<(), CacheError> {
+    async fn write_new(&self, cache: &Cache) -> Result<(), CacheError> {
         cache.delete(&self.name).await?;
         match self.shape {
             Shape::String => cache.set(self.name.clone(), "new").await.map(drop),
@@ -81,7 +105,7 @@ impl Key {
     }
 
     /// Makes a change that depends on the current state. A string is replaced only if it exists.
-    pub(super) async fn extend(&self, cache: &Cache) -> Result<(), CacheError> {
+    async fn extend(&self, cache: &Cache) -> Result<(), CacheError> {
         match self.shape {
             Shape::String => cache.set(self.name.clone(), "extended").if_present().await.map(drop),
             Shape::Counter => cache.counter(self.name.clone()).add(EXTENSION).await.map(drop),
@@ -145,16 +169,15 @@ pub(super) async fn expect(
     let reads = join_all(keys.iter().map(|key| key.read(cache))).await;
     let shown = keys.iter().zip(&reads).filter_map(|(key, read)| Some((&key.name, *read.as_ref().ok()?)));
     let wrong: Vec<_> = shown.filter(|(_, shown)| !allowed.contains(shown)).collect();
-    require(cluster, wrong.is_empty(), rule, || format!("{} shows {wrong:?}", cache.engine().node()));
+    ensure!(cluster, wrong.is_empty(), rule, "{} shows {wrong:?}", cache.engine().node());
     reads.iter().filter(|read| read.is_err()).count()
 }
 
 /// Like [`expect`], at every running node. No read may fail.
 pub(super) async fn expect_everywhere(cluster: &Cluster, keys: &[Key], allowed: &[Shown], rule: &str) {
-    for cache in cluster.running().into_iter().filter_map(|node| cluster.cache(node)) {
+    for cache in cluster.caches() {
         let failed = expect(cluster, &cache, keys, allowed, rule).await;
-        require(cluster, failed == 0, "a read at One never fails", || {
-            format!("{failed} failed at {}", cache.engine().node())
-        });
+        let rule = "a read at One never fails";
+        ensure!(cluster, failed == 0, rule, "{failed} failed at {}", cache.engine().node());
     }
 }

@@ -2,21 +2,17 @@
 //! by both owners and started afresh. The deleted write must not join the new life, and neither must the copy that an
 //! abandoned read has fetched.
 
-use super::keys::{Key, Shown, expect_everywhere, keys, names};
-use super::{EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, play};
-use crate::harness::prelude::*;
+use super::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "late-write",
     summary: "a deleted write reaches an owner after its key was evicted and started afresh: it stays deleted",
-    nodes_default: 3,
-    nodes_min: 3,
-    evidence: EVICTED,
-    script: |world, _| {
+    evidence: &[EVICTION],
+    ..Scenario::on(3, |world, _| {
         // The slow link must stay connected.
         let tuning = Tuning { suspicion: Duration::from_secs(40), ..Tuning::default() };
         play(cluster_of(&world.with_replicas(OWNERS), &[SMALL, SMALL, LARGE], tuning), steps)
-    },
+    })
 };
 
 const OWNERS: NonZeroU16 = NonZeroU16::new(2).unwrap();
@@ -32,16 +28,14 @@ const PAUSE: Duration = Duration::from_millis(1_300);
 async fn steps(cluster: &Cluster) -> Result<(), Setback> {
     found(cluster, 3).await;
     sleep(SPREAD).await;
-    let (owner, writer) = (cache_of(cluster, PROMPT)?, cache_of(cluster, WRITER)?);
+    let (owner, writer) = (cluster.try_cache(PROMPT)?, cluster.try_cache(WRITER)?);
     let is_wanted = |key: &Key| !key.is_string() && !writer.engine().holds(key.name.as_bytes());
     let keys: Vec<Key> = keys(100).into_iter().filter(is_wanted).take(4).collect();
     let (written, read) = keys.split_at(2);
-    for key in read {
-        key.extend(&owner.with(Consistency::All)).await?;
-    }
+    extend(&owner.with(Consistency::All), read).await?;
     let written_names = Vec::from_iter(written.iter().map(|key| key.name.as_bytes()));
     let pins = writer.engine().recall(written_names, Access::Write).await;
-    cluster.slow_down(WRITER, LATE, Some(LinkFaults { latency_ms: LATENCY_MS, ..LinkFaults::NONE }));
+    cluster.slow_down(WRITER, LATE, Some(LinkFaults::latency(LATENCY_MS)));
     for key in written {
         key.extend_copy(writer.engine())?;
     }
@@ -53,14 +47,10 @@ async fn steps(cluster: &Cluster) -> Result<(), Setback> {
         // Only one owner answers before the read is abandoned.
         let _ = timeout(HOP, fetch).await;
     }
-    for key in &keys {
-        key.write_new(&owner).await?;
-    }
+    write_new(&owner, &keys).await?;
     sleep(PAUSE).await;
     evict(cluster, PROMPT, &[PROMPT, LATE], &names(&keys)).await?;
-    for key in &keys {
-        key.write_old(&owner).await?;
-    }
+    write_old(&owner, &keys).await?;
     sleep(HOP).await;
     cluster.slow_down(WRITER, LATE, None);
     sleep(Duration::from_millis(LATENCY_MS) + SPREAD).await;

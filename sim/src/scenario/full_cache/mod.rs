@@ -15,6 +15,7 @@ pub(super) mod snapshot;
 pub(super) mod spare_room;
 pub(super) mod stale;
 
+use self::keys::{Key, Shown, expect, expect_everywhere, extend, keys, names, write_new, write_old};
 use crate::harness::prelude::*;
 
 /// A memory limit that a few dozen filler values exceed.
@@ -30,8 +31,6 @@ const SPREAD: Duration = Duration::from_secs(3);
 /// Time in which nodes reconnect, purge and repair after a fault.
 const RECOVERY_BOUND: Duration = Duration::from_secs(90);
 
-const EVICTED: &[Evidence] = &[EVICTION];
-
 /// An error that prevented a scenario from setting up its test.
 type Setback = Box<dyn std::error::Error>;
 
@@ -45,18 +44,10 @@ fn cluster_of(world: &World, limits: &[Option<u64>], tuning: Tuning) -> Cluster 
     cluster
 }
 
-/// Starts the first `nodes` nodes and waits until they form the cluster.
-async fn found(cluster: &Cluster, nodes: usize) {
-    start_each(cluster, &Vec::from_iter(0..nodes)).await;
-    all_settled(cluster, &cluster.running()).await;
-}
-
 /// Runs `steps` on a cluster, then heals it and checks that it recovers.
 fn play(cluster: Cluster, steps: impl AsyncFnOnce(&Cluster) -> Result<(), Setback> + 'static) -> Script {
     Box::pin(async move {
-        if let Err(setback) = steps(&cluster).await {
-            cluster.violation("a full cluster serves its clients", setback.to_string());
-        }
+        require_ok(&cluster, steps(&cluster).await, "a full cluster serves its clients");
         let evicted = cluster.evicted();
         let mut converged = None;
         if cluster.is_watched() {
@@ -65,18 +56,21 @@ fn play(cluster: Cluster, steps: impl AsyncFnOnce(&Cluster) -> Result<(), Setbac
             converged = cluster.converge(RECOVERY_BOUND).await;
             cluster.check_outcome();
         }
-        cluster.end().await;
-        Figures { evicted, converged_after_s: converged.map(|took| took.as_secs_f64()), ..Figures::default() }
+        let converged_after_s = converged.map(|took| took.as_secs_f64());
+        Figures { evicted, converged_after_s, ..end(&cluster).await }
     })
 }
 
-fn cache_of(cluster: &Cluster, node: usize) -> Result<Cache, CacheError> {
-    cluster.cache(node).ok_or(CacheError::Closed)
+/// Waits up to `bound` until a node is ready.
+async fn await_ready(cluster: &Cluster, node: usize, bound: Duration) -> Result<(), Setback> {
+    poll_until(bound, Duration::from_millis(10), || cluster.is_ready(node)).await;
+    let readiness = cluster.try_engine(node)?.check_ready();
+    Ok(readiness.map_err(|reason| format!("{} is not ready: {reason}", node_name(node)))?)
 }
 
 /// Writes fillers at `writer` until none of `nodes` stores any of `keys`.
 async fn evict(cluster: &Cluster, writer: usize, nodes: &[usize], keys: &[String]) -> Result<(), Setback> {
-    let cache = cache_of(cluster, writer)?;
+    let cache = cluster.try_cache(writer)?;
     let is_stored = |key: &String| nodes.iter().any(|node| cluster.stores(*node, key.as_bytes()));
     for _ in 0..FILLERS_MAX {
         if !keys.iter().any(is_stored) {

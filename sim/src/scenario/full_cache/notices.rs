@@ -3,19 +3,13 @@
 
 use rumour::cache::Change;
 
-use super::keys::{Key, Shown, expect, keys, names};
-use super::{
-    EVICTED, LARGE, RECOVERY_BOUND, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, play,
-};
-use crate::harness::prelude::*;
+use super::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "purge-notices",
     summary: "an owner purges old values: near copies of them are dropped and tracking clients are notified",
-    nodes_default: 3,
-    nodes_min: 3,
-    evidence: EVICTED,
-    script: |world, _| {
+    evidence: &[EVICTION],
+    ..Scenario::on(3, |world, _| {
         let limits = [SMALL, LARGE, LARGE];
         // A node that does not own every key reports all keys as changed when a peer returns, which would hide a missing notice.
         if world.rng("variant").random() {
@@ -23,7 +17,7 @@ pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
         } else {
             play(cluster_of(&world.with_replicas(OWNERS), &limits, Tuning::default()), near_copies)
         }
-    },
+    })
 };
 
 const OWNERS: NonZeroU16 = NonZeroU16::new(2).unwrap();
@@ -36,15 +30,11 @@ const DISCONNECTED: Duration = Duration::from_secs(15);
 /// Writes the keys, partitions the evictor from `beyond`, and then rewrites and evicts the keys on the
 /// evictor.
 async fn outdate(cluster: &Cluster, keys: &[Key], beyond: &[usize]) -> Result<(), Setback> {
-    let writer = cache_of(cluster, EVICTOR)?;
-    for key in keys {
-        key.write_old(&writer.with(Consistency::All)).await?;
-    }
+    let writer = cluster.try_cache(EVICTOR)?;
+    write_old(&writer.with(Consistency::All), keys).await?;
     cluster.cut(Cut::BothWays, &[EVICTOR], beyond);
     sleep(DISCONNECTED).await;
-    for key in keys {
-        key.write_new(&writer).await?;
-    }
+    write_new(&writer, keys).await?;
     evict(cluster, EVICTOR, &[EVICTOR], &names(keys)).await?;
     sleep(SPREAD).await;
     Ok(())
@@ -64,15 +54,13 @@ async fn tracking_client(cluster: &Cluster) -> Result<(), Setback> {
     found(cluster, 3).await;
     let keys: Vec<Key> = keys(12).into_iter().filter(Key::is_string).collect();
     outdate(cluster, &keys, &[STALE, READER]).await?;
-    let mut changes = cache_of(cluster, STALE)?.changes("string-");
+    let mut changes = cluster.try_cache(STALE)?.changes("string-");
     await_purge(cluster, &keys).await;
     let mut unnotified = names(&keys);
     while let Ok(change) = timeout(Duration::from_millis(100), changes.next()).await {
         unnotified.retain(|name| change != Change::Key(name.clone().into()));
     }
-    require(cluster, unnotified.is_empty(), "a purge notifies tracking clients", || {
-        format!("{unnotified:?}")
-    });
+    ensure!(cluster, unnotified.is_empty(), "a purge notifies tracking clients", "{unnotified:?}");
     Ok(())
 }
 
@@ -80,11 +68,11 @@ async fn near_copies(cluster: &Cluster) -> Result<(), Setback> {
     cluster.add_stores(|_, builder| builder.near_memory(1_000_000));
     found(cluster, 3).await;
     sleep(SPREAD).await;
-    let reader = cache_of(cluster, READER)?;
+    let reader = cluster.try_cache(READER)?;
     let is_foreign = |key: &Key| key.is_string() && !reader.engine().holds(key.name.as_bytes());
     let keys: Vec<Key> = keys(300).into_iter().filter(is_foreign).take(8).collect();
     // The reader stays connected to both owners, and the stale one answers first.
-    cluster.slow_down(READER, EVICTOR, Some(LinkFaults { latency_ms: 100, ..LinkFaults::NONE }));
+    cluster.slow_down(READER, EVICTOR, Some(LinkFaults::latency(100)));
     outdate(cluster, &keys, &[STALE]).await?;
     for _ in 0..5 {
         expect(cluster, &reader, &keys, &[Shown::Old, Shown::Miss], "a reachable owner answers").await;

@@ -1,18 +1,14 @@
 //! Failures must not shrink the cache.
 
-use super::{
-    EVICTED, LARGE, RECOVERY_BOUND, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, isolate,
-    play, reconnect, write_filler, write_keys,
-};
-use crate::harness::prelude::*;
+use super::*;
 
 pub(in crate::scenario) const BYSTANDER: Scenario = Scenario {
     name: "bystander",
     summary: "a small node evicts during an outage of any node: those with spare memory keep their keys",
-    nodes_default: 3,
-    nodes_min: 3,
-    evidence: EVICTED,
-    script: |world, _| play(cluster_of(&world, &[LARGE, LARGE, SMALL], Tuning::default()), bystander),
+    evidence: &[EVICTION],
+    ..Scenario::on(3, |world, _| {
+        play(cluster_of(&world, &[LARGE, LARGE, SMALL], Tuning::default()), bystander)
+    })
 };
 
 pub(in crate::scenario) const NO_EVICTION: Scenario = Scenario {
@@ -56,13 +52,13 @@ async fn write_through_outage(
     absent: usize,
 ) -> Result<[Vec<String>; 2], Setback> {
     found(cluster, 3).await;
-    let writer = cache_of(cluster, writer)?;
+    let writer = cluster.try_cache(writer)?;
     let before = write_keys(&writer, "before", 300, 500).await?;
     sleep(SPREAD).await;
     let end = Instant::now() + OUTAGE;
     isolate(cluster, absent);
     let during = write_keys(&writer, "during", 200, 2_000).await?;
-    write_keys(&cache_of(cluster, SMALL_NODE)?, "local", 100, 2_000).await?;
+    write_keys(&cluster.try_cache(SMALL_NODE)?, "local", 100, 2_000).await?;
     sleep_until(end).await;
     reconnect(cluster, absent);
     cluster.converge(RECOVERY_BOUND).await;
@@ -80,8 +76,8 @@ async fn bystander(cluster: &Cluster) -> Result<(), Setback> {
     }
     if absent != SMALL_NODE {
         require_share(cluster, PRESENT, &[before, during].concat(), 100, RULE);
-        let purges = cache_of(cluster, PRESENT)?.engine().eviction().purges;
-        require(cluster, purges == 0, RULE, || format!("{} applied {purges} purges", node_name(PRESENT)));
+        let purges = cluster.try_cache(PRESENT)?.engine().eviction().purges;
+        ensure!(cluster, purges == 0, RULE, "{} applied {purges} purges", node_name(PRESENT));
     }
     Ok(())
 }
@@ -93,7 +89,7 @@ async fn no_eviction(cluster: &Cluster) -> Result<(), Setback> {
     let keys = write_through_outage(cluster, 1 - absent, absent).await?.concat();
     // Now the absent node has the only copies of keys that the small node owes it a purge for.
     isolate(cluster, absent);
-    let rewritten = write_keys(&cache_of(cluster, SMALL_NODE)?, "before", 20, 10).await?;
+    let rewritten = write_keys(&cluster.try_cache(SMALL_NODE)?, "before", 20, 10).await?;
     evict(cluster, SMALL_NODE, &[SMALL_NODE], &rewritten).await?;
     sleep(OUTAGE).await;
     reconnect(cluster, absent);
@@ -109,10 +105,10 @@ async fn hot_keys(cluster: &Cluster) -> Result<(), Setback> {
     const READS_PER_WRITE: usize = 4;
     if cluster.world().rng("policy").random() {
         let limit = MemoryLimit { bytes: MEDIUM, policy: EvictionPolicy::AllKeysLfu };
-        (0..3).for_each(|node| cluster.limit_memory(node, limit));
+        cluster.limit_all(limit);
     }
     found(cluster, 3).await;
-    let reader = cache_of(cluster, READER)?;
+    let reader = cluster.try_cache(READER)?;
     let hot = write_keys(&reader, "hot", 20, 100).await?;
     // Each phase writes several times as much as fits.
     for is_down in [false, true] {
@@ -137,17 +133,13 @@ async fn hot_keys(cluster: &Cluster) -> Result<(), Setback> {
 async fn refill(cluster: &Cluster) -> Result<(), Setback> {
     let mut rng = cluster.world().rng("events");
     found(cluster, 3).await;
-    write_keys(&cache_of(cluster, 0)?, "key", 1_000, 1_000).await?;
+    write_keys(&cluster.try_cache(0)?, "key", 1_000, 1_000).await?;
     sleep(SPREAD).await;
     let node = rng.random_range(0..3);
-    let keys = || Ok::<_, Setback>(cache_of(cluster, node)?.engine().len());
+    let keys = || Ok::<_, Setback>(cluster.try_cache(node)?.engine().len());
     let before = keys()?;
-    crash_for(cluster, node, Duration::from_millis(rng.random_range(0..10_000))).await;
-    let engine = cache_of(cluster, node)?.engine().clone();
-    let until = Instant::now() + RECOVERY_BOUND;
-    while engine.check_ready().is_err() && Instant::now() < until {
-        sleep(Duration::from_millis(1)).await;
-    }
+    Fault::Crash(node).lasting(cluster, rng.millis(0..10_000)).await;
+    poll_until(RECOVERY_BOUND, Duration::from_millis(1), || cluster.is_ready(node)).await;
     let after = keys()?;
     require(cluster, after * 10 >= before * 9, "a restarted owner is filled before it is ready", || {
         format!("{} holds {after} keys and held {before}", node_name(node))

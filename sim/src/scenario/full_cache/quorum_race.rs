@@ -2,27 +2,22 @@
 //! owners then evict the new value, owe no purge, and answer last. The reader must not mistake the old value
 //! for the latest.
 
-use super::keys::{Key, expect, keys, names};
 use super::stale::{NEW_OR_MISS, NO_OLD_VALUE};
-use super::{EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, play};
-use crate::harness::prelude::*;
+use super::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "quorum-race",
     summary: "owners evict a write between the first and last reply to a quorum read: the read returns no \
               older value",
-    nodes_default: 4,
-    nodes_min: 4,
-    evidence: EVICTED,
-    script: |world, _| {
+    evidence: &[EVICTION],
+    ..Scenario::on(4, |world, _| {
         // The reader must wait for its slow links instead of timing out.
         let patience = Duration::from_secs(40);
         let tuning = Tuning { suspicion: patience, consistency_patience: patience, ..Tuning::default() };
-        play(cluster_of(&world.with_replicas(OWNERS), &[SMALL, SMALL, LARGE, LARGE], tuning), steps)
-    },
+        play(cluster_of(&world.with_replicas(THREE_OWNERS), &[SMALL, SMALL, LARGE, LARGE], tuning), steps)
+    })
 };
 
-const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();
 const EVICTORS: [usize; 2] = [0, 1];
 const LATE: usize = 2;
 const READER: usize = 3;
@@ -31,26 +26,22 @@ async fn steps(cluster: &Cluster) -> Result<(), Setback> {
     let mut rng = cluster.world().rng("events");
     found(cluster, 4).await;
     sleep(SPREAD).await;
-    let (writer, reader) = (cache_of(cluster, EVICTORS[0])?, cache_of(cluster, READER)?);
+    let (writer, reader) = (cluster.try_cache(EVICTORS[0])?, cluster.try_cache(READER)?);
     let is_foreign = |key: &Key| !reader.engine().holds(key.name.as_bytes());
     let keys: Vec<Key> = keys(100).into_iter().filter(is_foreign).take(6).collect();
-    for key in &keys {
-        key.write_old(&writer.with(Consistency::All)).await?;
-    }
+    write_old(&writer.with(Consistency::All), &keys).await?;
     sleep(SPREAD).await;
     // The late owner reads its copy at once and the others much later, but its answer arrives just before theirs.
     let latency_ms = rng.random_range(1_600..1_850);
-    let slow = |latency_ms| Some(LinkFaults { latency_ms, ..LinkFaults::NONE });
+    let slow = |latency_ms| Some(LinkFaults::latency(latency_ms));
     EVICTORS.into_iter().for_each(|evictor| cluster.slow_down(READER, evictor, slow(latency_ms)));
     cluster.slow_down(LATE, READER, slow(latency_ms - 10));
     cluster.cut(Cut::OneWay, &EVICTORS, &[LATE]);
-    for key in &keys {
-        key.write_new(&writer.with(Consistency::Quorum)).await?;
-    }
+    write_new(&writer.with(Consistency::Quorum), &keys).await?;
     let (strings, others): (Vec<Key>, Vec<Key>) = keys.iter().cloned().partition(Key::is_string);
     let reader = reader.with(Consistency::Quorum);
     let deliver_and_evict = async {
-        sleep(Duration::from_millis(rng.random_range(20..100))).await;
+        sleep(rng.millis(20..100)).await;
         cluster.join_sides();
         sleep(Duration::from_millis(700)).await;
         evict(cluster, EVICTORS[0], &EVICTORS, &names(&keys)).await
@@ -72,6 +63,6 @@ async fn fetch_and_check(cluster: &Cluster, reader: &Cache, strings: &[Key]) -> 
     let _pins = engine.prepare(keys.clone(), Access::Read, Consistency::All).await?;
     let values = Vec::from_iter(keys.into_iter().map(|key| engine.get(key)));
     let are_new = values.iter().flatten().all(|value| value == "new");
-    require(cluster, are_new, NO_OLD_VALUE, || format!("n{READER} shows {values:?}"));
+    ensure!(cluster, are_new, NO_OLD_VALUE, "n{READER} shows {values:?}");
     Ok(())
 }

@@ -1,26 +1,21 @@
 //! Three of five nodes of a full cluster are replaced again and again, just after all keys were written. Each round must
 //! cost about as much as the data that moves.
 
-use super::{EVICTED, SPREAD, Setback, cache_of, play};
+use super::*;
 use crate::check::Tracer;
-use crate::harness::prelude::*;
-use crate::net::node_address;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "full-replacement",
     summary: "most nodes of a full cluster are replaced under load, many times: the cost follows the data that moves",
-    nodes_default: NODES,
-    nodes_min: NODES,
-    evidence: EVICTED,
-    script: |world, _| {
+    evidence: &[EVICTION],
+    ..Scenario::on(NODES, |world, _| {
         let cluster = cluster_of(&world);
         let tracer = cluster.trace_unwatched();
         play(cluster, async move |cluster| steps(cluster, tracer).await)
-    },
+    })
 };
 
 const NODES: usize = 5;
-const COPIES: NonZeroU16 = NonZeroU16::new(3).unwrap();
 const REPLACED: usize = 3;
 const ROUNDS: usize = 4;
 /// The number of keys for which a node has room.
@@ -42,13 +37,13 @@ const RULE: &str = "a replacement in a full cluster costs what moves";
 fn cluster_of(world: &World) -> Cluster {
     let latency_ms = world.rng("links").random_range(1..=10);
     world.parameter("latency_ms", latency_ms);
-    world.network().set_faults(LinkFaults { latency_ms, ..LinkFaults::NONE });
+    world.network().set_faults(LinkFaults::latency(latency_ms));
     let names = NODES + ROUNDS * REPLACED;
     let cluster =
-        Cluster::new(world.clone().with_replicas(COPIES), names, Tuning::default(), Writers::Anyone);
+        Cluster::new(world.clone().with_replicas(THREE_OWNERS), names, Tuning::default(), Writers::Anyone);
     cluster.stop_watching();
     let limit = MemoryLimit { bytes: Some(KEYS * ENTRY_BYTES), policy: EvictionPolicy::AllKeysLfu };
-    (0..names).for_each(|node| cluster.limit_memory(node, limit));
+    cluster.limit_all(limit);
     cluster.configure(
         |node, builder| if node == 0 { builder } else { builder.seed(node_address(0).to_string()) },
     );
@@ -60,7 +55,7 @@ async fn steps(cluster: &Cluster, tracer: Arc<Tracer>) -> Result<(), Setback> {
         cluster.start_alone(node).await?;
         all_settled(cluster, &cluster.running()).await;
     }
-    let cache = cache_of(cluster, 0)?;
+    let cache = cluster.try_cache(0)?;
     for number in 0..3 * KEYS {
         cache.set(format!("flood-{number}"), VALUE).await?;
         if number % 20 == 0 {
@@ -135,7 +130,7 @@ async fn replace(
     ];
     cluster.world().parameter(&format!("round {round}"), format!("{costs:?}"));
     for (name, cost, bound) in costs {
-        require(cluster, cost <= bound, RULE, || format!("{name} in round {round}: {cost}, allowed {bound}"));
+        ensure!(cluster, cost <= bound, RULE, "{name} in round {round}: {cost}, allowed {bound}");
     }
     Ok(())
 }

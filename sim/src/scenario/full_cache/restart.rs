@@ -1,15 +1,14 @@
 //! A rolling restart must not reset the counters that the owners with spare memory hold.
 
-use super::{EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, found, play, write_filler};
-use crate::harness::prelude::*;
+use super::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "full-restart",
     summary: "each node restarts once the previous one is ready, while a small one evicts busy counters: none is reset",
-    nodes_default: 3,
-    nodes_min: 3,
-    evidence: EVICTED,
-    script: |world, _| play(cluster_of(&world, &[SMALL, LARGE, LARGE], Tuning::default()), full_restart),
+    evidence: &[EVICTION],
+    ..Scenario::on(3, |world, _| {
+        play(cluster_of(&world, &[SMALL, LARGE, LARGE], Tuning::default()), full_restart)
+    })
 };
 
 const SMALL_NODE: usize = 0;
@@ -39,7 +38,7 @@ fn counter_name(number: usize) -> String {
 
 async fn full_restart(cluster: &Cluster) -> Result<(), Setback> {
     found(cluster, 3).await;
-    let cache = cache_of(cluster, 1)?.with(Consistency::All);
+    let cache = cluster.try_cache(1)?.with(Consistency::All);
     for number in 0..COUNTERS {
         cache.counter(counter_name(number)).add(START).await?;
     }
@@ -66,27 +65,19 @@ async fn restart_in_turn(cluster: &Cluster, rollout: &Rollout) -> Result<(), Set
         rollout.avoided.set(Some(node));
         rollout.restarted.set(node);
         cluster.stop(node).await?;
-        sleep(Duration::from_millis(rng.random_range(100..3_000))).await;
-        let slow = LinkFaults { latency_ms: 100, ..LinkFaults::NONE };
+        sleep(rng.millis(100..3_000)).await;
+        let slow = LinkFaults::latency(100);
         set_links_to(cluster, node, rollout.has_slow_links.then_some(slow));
         start(cluster, node).await;
         cluster.wait_until_serving(node).await;
         rollout.avoided.set(awaits_readiness.then_some(node));
-        let (cache, deadline) = (cache_of(cluster, node)?, Instant::now() + READY_BOUND);
-        while let Err(reason) = cache.engine().check_ready() {
-            if Instant::now() >= deadline {
-                return Err(format!("{} is not ready: {reason}", node_name(node)).into());
-            }
-            sleep(Duration::from_millis(10)).await;
-        }
+        await_ready(cluster, node, READY_BOUND).await?;
         set_links_to(cluster, node, None);
         let may_lack = node == SMALL_NODE || !rollout.has_slow_links;
-        require(
-            cluster,
-            may_lack || cluster.stores(node, BUSY.as_bytes()),
-            "a ready node with room holds busy keys",
-            || format!("{} lacks {BUSY}", node_name(node)),
-        );
+        let rule = "a ready node with room holds busy keys";
+        require(cluster, may_lack || cluster.stores(node, BUSY.as_bytes()), rule, || {
+            format!("{} lacks {BUSY}", node_name(node))
+        });
     }
     rollout.avoided.set(None);
     sleep(SPREAD).await;
@@ -117,7 +108,7 @@ async fn count(cluster: &Cluster, rollout: &Rollout) -> Result<(), Setback> {
         if rollout.avoided.get() == Some(node) {
             continue;
         }
-        let (cache, name) = (cache_of(cluster, node)?, counter_name(step));
+        let (cache, name) = (cluster.try_cache(node)?, counter_name(step));
         step += 1;
         match write_filler(&cache).await.and(cache.counter(name.clone()).add(1).await) {
             Ok(total) => require(cluster, total > START, "a rolling restart resets no counter", || {

@@ -1,21 +1,18 @@
 //! The growing debt to an absent member must not keep a node that has restarted meanwhile repairing.
 
-use super::{EVICTED, LARGE, SMALL, Setback, cache_of, cluster_of, found, play, write_filler};
-use crate::harness::prelude::*;
+use super::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "restart-in-outage",
     summary: "a node restarts while a member is absent and another evicts: the repairs and purges end",
-    nodes_default: NODES,
-    nodes_min: NODES,
-    evidence: EVICTED,
-    script: |world, _| {
+    evidence: &[EVICTION],
+    ..Scenario::on(NODES, |world, _| {
         let tuning = Tuning { rebalance_after: Duration::from_secs(3_600), ..Tuning::default() };
         let is_limited: bool = world.rng("limit").random();
         world.parameter("restarted_node_is_limited", is_limited);
         let limits = [SMALL, None, LARGE.filter(|_| is_limited), None, None];
         play(cluster_of(&world, &limits, tuning), restart_in_outage)
-    },
+    })
 };
 
 pub(in crate::scenario) const READY_IN_OUTAGE: Scenario = Scenario {
@@ -76,41 +73,29 @@ async fn during_outage(
 async fn restart(cluster: &Cluster) {
     sleep(OUTAGE).await;
     // The handover to the absent member may fail.
-    let _ = cluster.stop(RESTARTED).await;
-    start(cluster, RESTARTED).await;
+    Fault::Stop(RESTARTED).briefly(cluster).await;
 }
 
 async fn restart_and_count_purges(cluster: &Cluster) -> Result<(), Setback> {
     restart(cluster).await;
-    let cache = cache_of(cluster, RESTARTED)?;
-    let deadline = Instant::now() + 2 * READY_BOUND;
-    while let Err(reason) = cache.engine().check_ready() {
-        if Instant::now() >= deadline {
-            return Err(format!("{} is not ready: {reason}", node_name(RESTARTED)).into());
-        }
-        sleep(Duration::from_millis(10)).await;
-    }
+    await_ready(cluster, RESTARTED, 2 * READY_BOUND).await?;
     let meter = cluster.meter();
     sleep(WATCHED / 2).await;
     let purged = meter.read().get(Count::Purged);
     // One later repair may still purge each counter, both as it begins and as it ends.
-    require(
-        cluster,
-        purged <= 2 * COUNTERS as u64,
-        "a restarted node is ready only after its purges",
-        || format!("{purged} keys were purged after {} was ready", node_name(RESTARTED)),
-    );
+    let rule = "a restarted node is ready only after its purges";
+    require(cluster, purged <= 2 * COUNTERS as u64, rule, || {
+        format!("{purged} keys were purged after {} was ready", node_name(RESTARTED))
+    });
     Ok(())
 }
 
 async fn restart_and_watch(cluster: &Cluster) -> Result<(), Setback> {
     restart(cluster).await;
     cluster.wait_until_serving(RESTARTED).await;
-    let (cache, deadline) = (cache_of(cluster, RESTARTED)?, Instant::now() + READY_BOUND);
-    while cache.engine().check_ready().is_err() && Instant::now() < deadline {
-        sleep(Duration::from_millis(100)).await;
-    }
-    let (readiness, meter) = (cache.engine().check_ready(), cluster.meter());
+    poll_until(READY_BOUND, SECOND / 10, || cluster.is_ready(RESTARTED)).await;
+    let readiness = cluster.try_engine(RESTARTED)?.check_ready();
+    let meter = cluster.meter();
     sleep(WATCHED).await;
     let [repairs, purged] = [Count::Repairs, Count::Purged].map(|count| meter.read().get(count));
     let is_calm = repairs <= 2 * NODES as u64 && purged <= COUNTERS as u64;
@@ -122,7 +107,7 @@ async fn restart_and_watch(cluster: &Cluster) -> Result<(), Setback> {
 }
 
 async fn count(cluster: &Cluster, is_over: &Cell<bool>) -> Result<(), Setback> {
-    let cache = cache_of(cluster, SMALL_NODE)?;
+    let cache = cluster.try_cache(SMALL_NODE)?;
     for number in (0..COUNTERS).cycle().take_while(|_| !is_over.get()) {
         sleep(Duration::from_millis(90)).await;
         write_filler(&cache).await?;

@@ -1,18 +1,13 @@
 //! Scans of a cluster whose nodes hold different keys: their completeness, their cost, and their progress while
 //! a node is slow or silent.
 
-use rumour::disk::DiskSettings;
-
-use super::{EVICTED, SMALL, SPREAD, Setback, cache_of, cluster_of, found, play, write_keys};
-use crate::harness::prelude::*;
+use super::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "scan",
     summary: "SCAN lists the keys that any connected node holds in memory or on disk, and no faulty node stalls it",
-    nodes_default: NODES,
-    nodes_min: NODES,
-    evidence: EVICTED,
-    script: |world, _| script(world),
+    evidence: &[EVICTION],
+    ..Scenario::on(NODES, |world, _| script(world))
 };
 
 const NODES: usize = 4;
@@ -47,7 +42,7 @@ fn script(mut world: World) -> Script {
 
     play(cluster, async move |cluster| {
         found(cluster, NODES).await;
-        let keys = write_keys(&cache_of(cluster, WRITER)?, "page", KEYS, VALUE_BYTES).await?;
+        let keys = write_keys(&cluster.try_cache(WRITER)?, "page", KEYS, VALUE_BYTES).await?;
         sleep(SPREAD).await;
         let trial = Trial { cluster, keys, faulty_disk };
         trial.check_cost().await?;
@@ -77,17 +72,15 @@ impl Trial<'_> {
                 <[Reply; 2]>::try_from(page).map_err(|page| format!("SCAN returned {page:?}"))?;
             for key in keys.items()? {
                 let key = key.value()?.unwrap_or_default();
-                require(self.cluster, listed.insert(key.clone()), "a scan lists a key once", || {
-                    format!("{key:?}")
-                });
+                ensure!(self.cluster, listed.insert(key.clone()), "a scan lists a key once", "{key:?}");
             }
-            cursor = String::from_utf8(next.value()?.unwrap_or_default().to_vec())?;
+            cursor = next.text()?;
             if cursor == "0" {
                 break;
             }
         }
         let took = began.elapsed();
-        require(self.cluster, took <= SCAN_BOUND, "no node stalls a scan", || format!("it took {took:?}"));
+        ensure!(self.cluster, took <= SCAN_BOUND, "no node stalls a scan", "it took {took:?}");
         Ok(listed)
     }
 
@@ -125,10 +118,10 @@ impl Trial<'_> {
         let cluster = self.cluster;
         for number in 0..10 {
             let key = format!("fresh-{number}");
-            cache_of(cluster, WRITER)?.set(key.clone(), "value").await?;
+            cluster.try_cache(WRITER)?.set(key.clone(), "value").await?;
             let before = self.keys_matching(&key).await?;
             sleep(Duration::from_millis(100)).await;
-            cache_of(cluster, SCANNER)?.delete(key.clone()).await?;
+            cluster.try_cache(SCANNER)?.delete(key.clone()).await?;
             let after = self.keys_matching(&key).await?;
             require(cluster, before == 1 && after == 0, "a scan follows the writes before it", || {
                 format!("{key} was listed {before} times after its write, and {after} times after its delete")
@@ -138,8 +131,7 @@ impl Trial<'_> {
     }
 
     async fn keys_matching(&self, pattern: &str) -> Result<usize, Setback> {
-        let mut client = Client::connect(self.cluster, SCANNER, "local").await?;
-        Ok(client.call(&["KEYS", pattern]).await?.items()?.len())
+        Ok(call_once(self.cluster, SCANNER, "local", &["KEYS", pattern]).await?.items()?.len())
     }
 
     async fn check_faulty_node(&self) -> Result<(), Setback> {
@@ -149,11 +141,11 @@ impl Trial<'_> {
         match fault {
             "pause" => cluster.pause(FAULTY),
             "partition" => cluster.isolate(FAULTY),
-            _ => cluster.slow_down(FAULTY, SCANNER, Some(LinkFaults { latency_ms: 700, ..LinkFaults::NONE })),
+            _ => cluster.slow_down(FAULTY, SCANNER, Some(LinkFaults::latency(700))),
         }
         self.check_complete(SCANNER, FAULTY).await?;
 
-        super::reconnect(cluster, FAULTY);
+        reconnect(cluster, FAULTY);
         cluster.slow_down(FAULTY, SCANNER, None);
         sleep(2 * SPREAD).await;
         Ok(())
@@ -171,13 +163,12 @@ impl Trial<'_> {
     async fn check_deletion(&self) -> Result<(), Setback> {
         let cluster = self.cluster;
         let listed = self.check_complete(SCANNER, NODES).await?;
-        cache_of(cluster, SCANNER)?.delete_many(&listed).await?;
+        cluster.try_cache(SCANNER)?.delete_many(&listed).await?;
         sleep(SPREAD).await;
         for node in 0..NODES {
-            let readable = cache_of(cluster, node)?.get_many(&self.keys).await?.iter().flatten().count();
-            require(cluster, readable == 0, "deleting the listed keys leaves none", || {
-                format!("{} still returns {readable} keys", node_name(node))
-            });
+            let readable = cluster.try_cache(node)?.get_many(&self.keys).await?.iter().flatten().count();
+            let rule = "deleting the listed keys leaves none";
+            ensure!(cluster, readable == 0, rule, "{} still returns {readable} keys", node_name(node));
         }
         Ok(())
     }

@@ -1,16 +1,15 @@
 //! A joining node evicts writes that were made before their writer knew the new configuration. The earlier owners were
 //! sent those writes too, so it owes them no purge.
 
-use super::{EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, found, play};
-use crate::harness::prelude::*;
+use super::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "small-newcomer",
     summary: "a small node evicts the writes that were in flight as it joined: it purges no earlier owner",
-    nodes_default: 4,
-    nodes_min: 4,
-    evidence: EVICTED,
-    script: |world, _| play(cluster_of(&world, &[LARGE, LARGE, LARGE, SMALL], Tuning::default()), steps),
+    evidence: &[EVICTION],
+    ..Scenario::on(4, |world, _| {
+        play(cluster_of(&world, &[LARGE, LARGE, LARGE, SMALL], Tuning::default()), steps)
+    })
 };
 
 const WRITER: usize = 0;
@@ -23,10 +22,10 @@ const VALUE_BYTES: usize = 6_000;
 
 async fn steps(cluster: &Cluster) -> Result<(), Setback> {
     found(cluster, 3).await;
-    let writer = cache_of(cluster, WRITER)?;
+    let writer = cluster.try_cache(WRITER)?;
     let meter = cluster.meter();
     // The new configuration overtakes the writes on this link.
-    cluster.slow_down(WRITER, NEWCOMER, Some(LinkFaults { latency_ms: 30, ..LinkFaults::NONE }));
+    cluster.slow_down(WRITER, NEWCOMER, Some(LinkFaults::latency(30)));
     for number in 0..WRITES {
         if number == WRITES_BEFORE_START {
             start(cluster, NEWCOMER).await;
@@ -38,6 +37,6 @@ async fn steps(cluster: &Cluster) -> Result<(), Setback> {
     sleep(SPREAD).await;
     let purges = meter.read().get(Count::Purges);
     let rule = "a joining node purges no owner that has every write";
-    require(cluster, purges == 0, rule, || format!("{purges} purges were applied"));
+    ensure!(cluster, purges == 0, rule, "{purges} purges were applied");
     Ok(())
 }

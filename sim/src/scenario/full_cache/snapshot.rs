@@ -1,22 +1,16 @@
 //! A snapshot is taken just as a stale owner returns. It must wait for the purge, or it would save the old
 //! copies permanently.
 
-use rumour::snapshot::SnapshotSettings;
-
-use super::keys::{expect_everywhere, keys};
 use super::stale::{NEW_OR_MISS, NO_OLD_VALUE, STALE, WITNESS, WRITER, outdate};
-use super::{LARGE, RECOVERY_BOUND, SMALL, Setback, cache_of, cluster_of, found, play, reconnect};
-use crate::harness::prelude::*;
+use super::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "stale-snapshot",
     summary: "a snapshot is taken as an owner with outdated copies returns: starting from it restores none \
               of them",
-    nodes_default: 3,
-    nodes_min: 3,
     // A run fails unless its keys were evicted and a snapshot was taken.
     evidence: &[],
-    script: |world, _| play(cluster_of(&world, &[SMALL, SMALL, LARGE], Tuning::default()), steps),
+    ..Scenario::on(3, |world, _| play(cluster_of(&world, &[SMALL, SMALL, LARGE], Tuning::default()), steps))
 };
 
 async fn steps(cluster: &Cluster) -> Result<(), Setback> {
@@ -30,9 +24,9 @@ async fn steps(cluster: &Cluster) -> Result<(), Setback> {
     outdate(cluster, &keys, &[WRITER, WITNESS]).await?;
     // A purge takes several round trips.
     let latency_ms = rng.random_range(2..200);
-    cluster.world().network().set_faults(LinkFaults { latency_ms, ..LinkFaults::NONE });
+    cluster.world().network().set_faults(LinkFaults::latency(latency_ms));
     reconnect(cluster, STALE);
-    let requester = cache_of(cluster, rng.random_range(0..3))?;
+    let requester = cluster.try_cache(rng.random_range(0..3))?;
     let until = Instant::now() + RECOVERY_BOUND;
     while !is_connected(cluster) || requester.engine().take_cluster_snapshot().await.is_err() {
         if Instant::now() >= until {
@@ -50,6 +44,6 @@ async fn steps(cluster: &Cluster) -> Result<(), Setback> {
 
 /// Whether every node lists all members as healthy. A snapshot need not wait for an unreachable owner.
 fn is_connected(cluster: &Cluster) -> bool {
-    let engines = cluster.running().into_iter().filter_map(|node| cluster.engine(node));
-    engines.flat_map(|engine| engine.members()).all(|member| member.state == rumour::MemberState::Healthy)
+    let mut members = cluster.engines().flat_map(|engine| engine.members());
+    members.all(|member| member.state == MemberState::Healthy)
 }

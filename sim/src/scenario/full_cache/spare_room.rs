@@ -1,18 +1,12 @@
 //! An owner that has room again must not leave the only copy of a changing key with its writer.
 
-use super::keys::{Key, keys, names};
-use super::{
-    EVICTED, FILLER_BYTES, FILLERS_MAX, LARGE, SPREAD, Setback, cache_of, cluster_of, found, play, write_keys,
-};
-use crate::harness::prelude::*;
+use super::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "spare-room",
     summary: "a delta of an evicted key reaches an owner that has room again: it recalls the key",
-    nodes_default: 3,
-    nodes_min: 3,
-    evidence: EVICTED,
-    script: |world, _| play(cluster_of(&world, &[LARGE, LIMIT, LARGE], Tuning::default()), steps),
+    evidence: &[EVICTION],
+    ..Scenario::on(3, |world, _| play(cluster_of(&world, &[LARGE, LIMIT, LARGE], Tuning::default()), steps))
 };
 
 const WRITER: usize = 0;
@@ -24,11 +18,9 @@ const RECALL_BOUND: Duration = Duration::from_secs(1);
 
 async fn steps(cluster: &Cluster) -> Result<(), Setback> {
     found(cluster, 3).await;
-    let writer = cache_of(cluster, WRITER)?.with(Consistency::All);
+    let writer = cluster.try_cache(WRITER)?.with(Consistency::All);
     let keys: Vec<Key> = keys(6).into_iter().filter(|key| !key.is_string()).collect();
-    for key in &keys {
-        key.write_old(&writer).await?;
-    }
+    write_old(&writer, &keys).await?;
     sleep(SPREAD).await;
 
     let writer = writer.with(Consistency::One);
@@ -44,11 +36,9 @@ async fn steps(cluster: &Cluster) -> Result<(), Setback> {
     }
     sleep(Duration::from_millis(200)).await;
 
-    for key in &keys {
-        key.extend(&writer).await?;
-    }
+    extend(&writer, &keys).await?;
     sleep(RECALL_BOUND).await;
     let rule = "an owner with room recalls a key that changes";
-    require(cluster, keys.iter().all(is_stored), rule, || format!("one of {:?} is absent", names(&keys)));
+    ensure!(cluster, keys.iter().all(is_stored), rule, "one of {:?} is absent", names(&keys));
     Ok(())
 }

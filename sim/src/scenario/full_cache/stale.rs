@@ -1,19 +1,14 @@
 //! An owner misses a write, and the owners that received it evict it. Its old copy must not come back.
 
-use super::keys::{Key, Shown, expect, expect_everywhere, keys, names};
-use super::{
-    EVICTED, LARGE, RECOVERY_BOUND, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, isolate,
-    play, reconnect,
-};
-use crate::harness::prelude::*;
+use super::*;
 
 pub(in crate::scenario) const STALE_OWNER: Scenario = Scenario {
     name: "stale-owner",
     summary: "keys are deleted, rewritten and evicted while one owner is away: its old copies do not return",
-    nodes_default: 3,
-    nodes_min: 3,
-    evidence: EVICTED,
-    script: |world, _| play(cluster_of(&world, &[SMALL, SMALL, LARGE], Tuning::default()), stale_owner),
+    evidence: &[EVICTION],
+    ..Scenario::on(3, |world, _| {
+        play(cluster_of(&world, &[SMALL, SMALL, LARGE], Tuning::default()), stale_owner)
+    })
 };
 
 pub(in crate::scenario) const CRASHED_WRITER: Scenario = Scenario {
@@ -26,12 +21,10 @@ pub(in crate::scenario) const CRASHED_WRITER: Scenario = Scenario {
 pub(in crate::scenario) const STALE_SOURCE: Scenario = Scenario {
     name: "stale-source",
     summary: "a new or restarted owner is filled from a peer that is owed a purge: it drops the old copies too",
-    nodes_default: 4,
-    nodes_min: 4,
-    evidence: EVICTED,
-    script: |world, _| {
+    evidence: &[EVICTION],
+    ..Scenario::on(4, |world, _| {
         play(cluster_of(&world, &[SMALL, SMALL, LARGE, LARGE], Tuning::default()), stale_source)
-    },
+    })
 };
 
 pub(in crate::scenario) const STOPPED_OWNER: Scenario = Scenario {
@@ -39,7 +32,7 @@ pub(in crate::scenario) const STOPPED_OWNER: Scenario = Scenario {
     summary: "an owner stops and restarts behind a partition, while the other owners evict newer writes: the \
               restarted owner's copies are purged",
     script: |world, _| {
-        let world = world.with_replicas(NonZeroU16::MIN.saturating_add(2));
+        let world = world.with_replicas(THREE_OWNERS);
         play(cluster_of(&world, &[SMALL, LARGE, LARGE, SMALL], Tuning::default()), stopped_owner)
     },
     ..STALE_OWNER
@@ -66,19 +59,15 @@ async fn outdate_behind(
     evictors: &[usize],
 ) -> Result<(), Setback> {
     let mut rng = cluster.world().rng("outage");
-    let writer = cache_of(cluster, WRITER)?;
-    for key in keys {
-        key.write_old(&writer.with(Consistency::All)).await?;
-    }
+    let writer = cluster.try_cache(WRITER)?;
+    write_old(&writer.with(Consistency::All), keys).await?;
     sleep(SPREAD).await;
     isolate(cluster, STALE);
     // Depending on this delay, the other nodes consider the stale node connected, suspect or down.
-    sleep(Duration::from_millis(rng.random_range(0..6_000))).await;
-    for key in keys {
-        key.write_new(&writer.with(Consistency::Quorum)).await?;
-    }
+    sleep(rng.millis(0..6_000)).await;
+    write_new(&writer.with(Consistency::Quorum), keys).await?;
     evict(cluster, WRITER, evictors, &names(keys)).await?;
-    sleep(Duration::from_millis(rng.random_range(0..12_000))).await;
+    sleep(rng.millis(0..12_000)).await;
     Ok(())
 }
 
@@ -87,7 +76,7 @@ async fn check_recovery(cluster: &Cluster, keys: &[Key]) {
     let read_with_quorum = async {
         let until = Instant::now() + RECOVERY_BOUND;
         while Instant::now() < until {
-            for cache in cluster.running().into_iter().filter_map(|node| cluster.cache(node)) {
+            for cache in cluster.caches() {
                 expect(cluster, &cache.with(Consistency::Quorum), keys, NEW_OR_MISS, NO_OLD_VALUE).await;
             }
             sleep(Duration::from_millis(500)).await;
@@ -123,7 +112,7 @@ async fn crashed_writer(cluster: &Cluster) -> Result<(), Setback> {
     cluster.crash(WRITER);
     // A repair may have brought the keys back to the witness, which could then send them instead of a purge.
     evict(cluster, WITNESS, &[WITNESS], &names(&keys)).await?;
-    sleep(Duration::from_millis(cluster.world().rng("restart").random_range(100..8_000))).await;
+    sleep(cluster.world().rng("restart").millis(100..8_000)).await;
     cluster.join_sides();
     start(cluster, WRITER).await;
     check_recovery(cluster, &keys).await;
@@ -147,7 +136,7 @@ async fn stale_source(cluster: &Cluster) -> Result<(), Setback> {
     cluster.resume(STALE);
     start(cluster, filled).await;
     cluster.wait_until_serving(filled).await;
-    sleep(Duration::from_millis(rng.random_range(0..10_000))).await;
+    sleep(rng.millis(0..10_000)).await;
     if source_crashes {
         cluster.crash(STALE);
         cluster.join_sides();
@@ -163,8 +152,8 @@ async fn stopped_owner(cluster: &Cluster) -> Result<(), Setback> {
     // With only two owners, the stop would hand its slots over.
     let evictors = [WRITER, 3];
     found(cluster, 4).await;
-    let writer = cache_of(cluster, WRITER)?;
-    let witness = cache_of(cluster, WITNESS)?;
+    let writer = cluster.try_cache(WRITER)?;
+    let witness = cluster.try_cache(WITNESS)?;
     let mut keys = keys(80);
     keys.retain(|key| key.is_string() && !witness.engine().holds(key.name.as_bytes()));
     cluster.stop(STALE).await?;
@@ -172,13 +161,9 @@ async fn stopped_owner(cluster: &Cluster) -> Result<(), Setback> {
     cluster.cut(Cut::BothWays, &evictors, &[WITNESS, STALE]);
     start(cluster, STALE).await;
     cluster.wait_until_serving(STALE).await;
-    for key in &keys {
-        key.write_old(&cache_of(cluster, STALE)?).await?;
-    }
+    write_old(&cluster.try_cache(STALE)?, &keys).await?;
     sleep(SPREAD).await;
-    for key in &keys {
-        key.write_new(&writer).await?;
-    }
+    write_new(&writer, &keys).await?;
     evict(cluster, WRITER, &evictors, &names(&keys)).await?;
     sleep(SPREAD).await;
     cluster.join_sides();

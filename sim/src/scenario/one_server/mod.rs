@@ -11,13 +11,9 @@ use crate::harness::prelude::*;
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "one-server",
     summary: "concurrent clients of one node are linearizable on keys with one hash tag, also while slots move",
-    nodes_default: 3,
-    nodes_min: 3,
-    evidence: &[],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(3, |world, nodes| Box::pin(script(world, nodes)))
 };
 
-const SECOND: Duration = Duration::from_secs(1);
 const ROUNDS_MIN: usize = 80;
 /// The longest operation. It may be a pipeline whose commands each wait for all other clients.
 const ROUND_TRIPS_BOUND: u32 = 80;
@@ -25,7 +21,7 @@ const ROUND_TRIPS_BOUND: u32 = 80;
 const MOVE_BOUND: Duration = Duration::from_secs(2);
 
 async fn script(world: World, nodes: usize) -> Figures {
-    let world = world.with_replicas(NonZeroU16::MIN.saturating_add(2));
+    let world = world.with_replicas(THREE_OWNERS);
     let mut rng = world.rng("one server");
     let members = if nodes == 3 { [3, 5, 9][rng.random_range(0..3)] } else { nodes };
     let newcomers = if rng.random() { 2 } else { 0 };
@@ -34,14 +30,10 @@ async fn script(world: World, nodes: usize) -> Figures {
 
     let cluster = Cluster::new(world, members + newcomers, Tuning::default(), Writers::Anyone);
     // Only the replies are checked, so the nodes need not be watched.
-    cluster.add_stores(|_, builder| builder);
-    start_each(&cluster, &Vec::from_iter(0..members)).await;
-    all_settled(&cluster, &cluster.running()).await;
-    if let Err(error) = check(&cluster, members, &mut rng).await {
-        cluster.violation("the clients of one node see one server", error.to_string());
-    }
-    cluster.end().await;
-    Figures::default()
+    cluster.stop_watching();
+    found(&cluster, members).await;
+    require_ok(&cluster, check(&cluster, members, &mut rng).await, "the clients of one node see one server");
+    end(&cluster).await
 }
 
 async fn check(cluster: &Cluster, members: usize, rng: &mut SmallRng) -> Result<(), Failed> {
@@ -59,7 +51,7 @@ async fn check(cluster: &Cluster, members: usize, rng: &mut SmallRng) -> Result<
             sleep(SECOND).await;
             start(cluster, newcomer).await;
             all_settled(cluster, &cluster.running()).await;
-            let others = Vec::from_iter(cluster.running().into_iter().filter(|other| *other != node));
+            let others = cluster.running_but(&[node]);
             let left = cluster.leave(others[rng.random_range(0..others.len())]).await;
             left.map_err(|error| Failed::Other(format!("a node failed to leave: {error}")))?;
             all_settled(cluster, &cluster.running()).await;

@@ -1,7 +1,5 @@
 //! The clients of one round. In their commands, a lower-case letter is a key and `#` is a new number.
 
-use rumour::placement::slot_of;
-
 use super::history::{Step, is_linearizable, shrink};
 use crate::check::linearizable::Operation;
 use crate::harness::prelude::*;
@@ -46,7 +44,7 @@ pub(super) struct Round<'a> {
     history: RefCell<Vec<Operation<Step>>>,
 }
 
-struct Participant {
+struct Actor {
     number: usize,
     level: Consistency,
     redis: Client,
@@ -99,7 +97,7 @@ impl<'a> Round<'a> {
         for number in 0..CLIENTS {
             let level = if rng.random_ratio(1, 3) { Consistency::Quorum } else { Consistency::One };
             let redis = Client::connect_at(self.cluster, self.node, "local", level).await?;
-            clients.push(Participant { number, level, redis });
+            clients.push(Actor { number, level, redis });
         }
         let choices = match rng.random_range(0..12) {
             0 => LARGE_SETS,
@@ -117,11 +115,11 @@ impl<'a> Round<'a> {
         self.perform(&mut clients[0], Via::Plain, reads).await
     }
 
-    async fn run_client(&self, client: &mut Participant, choices: &[&str]) -> Result<(), Failed> {
+    async fn run_client(&self, client: &mut Actor, choices: &[&str]) -> Result<(), Failed> {
         let mut rng = self.cluster.world().rng(&format!("{}{}", self.prefix, client.number));
         for _ in 0..OPERATIONS_PER_CLIENT {
             if rng.random() {
-                sleep(Duration::from_millis(rng.random_range(0..20))).await;
+                sleep(rng.millis(0..20)).await;
             }
             let renames = choices == RENAMED_SETS && client.number == 0;
             let text = if renames { RENAME } else { choices[rng.random_range(0..choices.len())] };
@@ -139,7 +137,7 @@ impl<'a> Round<'a> {
     }
 
     /// Executes the commands in `text`, and adds them to the history.
-    async fn perform(&self, client: &mut Participant, via: Via, text: &str) -> Result<(), Failed> {
+    async fn perform(&self, client: &mut Actor, via: Via, text: &str) -> Result<(), Failed> {
         let trace = self.cluster.world().trace();
         let began_ms = trace.elapsed_ms();
         let called = self.next_event();
@@ -190,12 +188,7 @@ impl<'a> Round<'a> {
         command.split(' ').flat_map(expand).collect()
     }
 
-    async fn send(
-        &self,
-        client: &mut Participant,
-        via: Via,
-        commands: &[String],
-    ) -> Result<Vec<Reply>, Failed> {
+    async fn send(&self, client: &mut Actor, via: Via, commands: &[String]) -> Result<Vec<Reply>, Failed> {
         let expanded = Vec::from_iter(commands.iter().map(|command| self.expand(command)));
         let words =
             Vec::from_iter(expanded.iter().map(|words| Vec::from_iter(words.iter().map(String::as_str))));

@@ -2,21 +2,18 @@
 //! remove keys meanwhile, and the slots of the absent members stay, move, move again, or are lost.
 
 use super::keys::{Keys, SESSION_TTL};
-use super::{call, check_removal, end};
-use crate::harness::prelude::*;
+use super::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "left-behind",
     summary: "both sides of a long partition write, delete and remove tombstones while slots move: nothing \
               returns and nothing is lost",
-    nodes_default: 6,
-    nodes_min: 6,
     evidence: &[
         FORCED_TOMBSTONE,
         Evidence::new("slots that moved twice", |report| report.figures.configurations > 3),
         EVICTION,
     ],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(6, |world, nodes| Box::pin(script(world, nodes)))
 };
 
 const KEPT: &str = "removed data stays removed, and other writes stay";
@@ -24,8 +21,6 @@ const KEPT: &str = "removed data stays removed, and other writes stay";
 const PAUSE: Duration = Duration::from_secs(2);
 /// Maximum time until the nodes agree once they are members again.
 const CONVERGENCE_BOUND: Duration = Duration::from_secs(60);
-/// Maximum time until the nodes have found that a member is unreachable, and have synced without it.
-const DETECTION: Duration = Duration::from_secs(30);
 /// A limit that the fillers exceed.
 const SMALL_BYTES: u64 = 400_000;
 
@@ -75,7 +70,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let mut keys = Keys::draw(&cluster);
     for _ in 0..2 {
         keys.fill(&majority, 0.6).await;
-        pass(&cluster, Duration::from_millis(rng.random_range(1_000..8_000))).await;
+        pass(&cluster, rng.millis(1_000..8_000)).await;
     }
     majority.shuffle(&mut rng);
     let minority = majority.split_off(spare - plan.absent);
@@ -101,18 +96,15 @@ async fn script(world: World, nodes: usize) -> Figures {
         check_removal(&cluster, &majority, DETECTION).await;
     }
     both_write(&cluster, &mut keys, [&majority, &minority]).await;
-    pass(&cluster, Duration::from_millis(rng.random_range(0..15_000))).await;
+    pass(&cluster, rng.millis(0..15_000)).await;
     // A node that wrote a key of other owners still has its copy, which waits for the absent one.
     keys.check_quorum_reads(&majority).await;
     reunite(&cluster, &mut keys, [&majority, &minority], &plan).await;
-    end(&cluster, keys.acked_writes()).await
+    Figures { acked_writes: keys.acked_writes(), ..end(&cluster).await }
 }
 
 fn draw_cluster(world: World, nodes: usize, plan: &Absence, rng: &mut SmallRng) -> Cluster {
-    let world = match plan.owners {
-        Some(owners) => world.with_replicas(owners),
-        None => world,
-    };
+    let world = plan.owners.into_iter().fold(world, World::with_replicas);
     let mut tuning =
         Tuning { rebalance_after: Duration::from_secs(rng.random_range(2..=15)), ..Tuning::default() };
     if plan.keeps_slots {
@@ -167,9 +159,7 @@ async fn replace_one(cluster: &Cluster, keys: &mut Keys, majority: &mut Vec<usiz
 /// Ends the partition, and checks the keys while the minority returns and afterwards.
 async fn reunite(cluster: &Cluster, keys: &mut Keys, [majority, minority]: [&[usize]; 2], plan: &Absence) {
     let slow_down = |one, others: &[usize], latency_ms| {
-        for (from, to) in others.iter().flat_map(|other| [(one, *other), (*other, one)]) {
-            cluster.slow_down(from, to, Some(LinkFaults { latency_ms, ..LinkFaults::NONE }));
-        }
+        cluster.slow_down_both_ways(one, others, Some(LinkFaults::latency(latency_ms)));
     };
     majority.iter().for_each(|one| slow_down(*one, minority, plan.return_latency_ms));
     if plan.keeps_slots {
@@ -186,9 +176,7 @@ async fn reunite(cluster: &Cluster, keys: &mut Keys, [majority, minority]: [&[us
     }
     cluster.heal();
     // The minority has missed the goodbye of a node that has left, and would list it for a long time.
-    for node in (0..cluster.len()).filter(|node| cluster.has_started(*node) && !all.contains(node)) {
-        start(cluster, node).await;
-    }
+    start_each(cluster, &cluster.departed()).await;
     let all = cluster.running();
     all_settled(cluster, &all).await;
     cluster.converge(CONVERGENCE_BOUND).await;

@@ -1,29 +1,23 @@
 //! One owner is away while keys are deleted and their tombstones go. Each episode provokes one rule on a new cluster,
 //! whatever the seed.
 
-use super::{call, end};
-use crate::harness::prelude::*;
+use super::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "absent-owner",
     summary: "tombstones go without an owner, after relayed writes, an overflow or a move of slots: no key returns",
-    nodes_default: NODES,
-    nodes_min: NODES,
     evidence: &[FORCED_TOMBSTONE],
-    script: |world, _| Box::pin(script(world)),
+    ..Scenario::on(NODES, |world, _| Box::pin(script(world)))
 };
 
 const SUCCEEDS: &str = "a command succeeds if enough owners answer";
 const NODES: usize = 4;
-const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();
 /// The number of keys that are written and deleted together. They exceed the limit of tombstones.
 const GROUP_KEYS: usize = 4;
 const TOMBSTONES_LIMIT: usize = 1;
 const OUTBOX_KEYS_LIMIT: usize = 20;
 /// Enough time for the owners to ask a writer how far it has delivered its writes.
 const PAUSE: Duration = Duration::from_secs(3);
-/// Maximum time until the nodes have found that a member is unreachable, and have synced without it.
-const DETECTION: Duration = Duration::from_secs(30);
 /// Maximum time until a node that returns is a member again, and has synced with its peers.
 const RETURN_BOUND: Duration = Duration::from_secs(90);
 const NEVER: Duration = Duration::from_secs(3_600);
@@ -38,7 +32,7 @@ struct Episode {
 }
 
 async fn script(world: World) -> Figures {
-    let world = world.with_replicas(OWNERS);
+    let world = world.with_replicas(THREE_OWNERS);
     for number in 0..3 {
         let Some(episode) = Episode::start(&world, NEVER).await else { continue };
         match number {
@@ -50,7 +44,7 @@ async fn script(world: World) -> Figures {
     }
     let Some(episode) = Episode::start(&world, PAUSE).await else { return Figures::default() };
     episode.move_slots().await;
-    end(&episode.cluster, 0).await
+    end(&episode.cluster).await
 }
 
 /// Returns the keys of some groups, each followed by `suffix`. All keys are in one slot.
@@ -100,7 +94,7 @@ impl Episode {
         self.await_removal(&[deleter, third_owner], GROUP_KEYS).await;
         let shown = self.shown(non_owner, Consistency::Quorum, &groups).await;
         let rule = "a quorum read does not count an owner that was left behind";
-        require(cluster, shown.is_none(), rule, || shown.unwrap_or_default());
+        require_none(cluster, shown, rule);
         self.reunite(&groups).await;
     }
 
@@ -116,7 +110,7 @@ impl Episode {
         let fillers = (0..10 * OUTBOX_KEYS_LIMIT).map(|number| format!("{SEQUENTIAL_MARK}filler-{number}"));
         for key in group(&["twice"], "").split(' ').map(str::to_owned).chain(fillers) {
             let set = engine.set(key.as_bytes(), "first".into(), SetOptions::default());
-            require(cluster, set.is_ok(), "a healthy node accepts writes", || format!("{key}: {set:?}"));
+            ensure!(cluster, set.is_ok(), "a healthy node accepts writes", "{key}: {set:?}");
         }
         pass(cluster, PAUSE).await;
         self.write_copies(Consistency::All, "after-gap").await;
@@ -138,7 +132,7 @@ impl Episode {
             let added = self
                 .change_copies(level, &key, |engine, key| engine.write(key, |counter| counter.add(amount))?)
                 .await;
-            require(cluster, added.is_ok(), SUCCEEDS, || format!("adding {amount}: {added:?}"));
+            ensure!(cluster, added.is_ok(), SUCCEEDS, "adding {amount}: {added:?}");
         };
         add(Consistency::All, 1).await;
         self.write(deleter, Consistency::All, "known").await;
@@ -173,14 +167,14 @@ impl Episode {
         all_settled(cluster, &members).await;
         // After a second move, the returning node is not even a former owner, so no regular session covers its slots.
         pass(cluster, PAUSE).await;
-        crash_for(cluster, non_owner, PAUSE).await;
+        Fault::Crash(non_owner).lasting(cluster, PAUSE).await;
         all_settled(cluster, &members).await;
         pass(cluster, PAUSE).await;
         self.reunite(&["known"]).await;
     }
 
     fn slow_down(&self, latency_ms: u64) {
-        let faults = LinkFaults { latency_ms, ..LinkFaults::NONE };
+        let faults = LinkFaults::latency(latency_ms);
         self.cluster.slow_down(self.third_owner, self.non_owner, Some(faults));
     }
 
@@ -191,7 +185,7 @@ impl Episode {
     async fn write_copies(&self, level: Consistency, name: &str) {
         let set = |engine: &Engine, key: &[u8]| engine.set(key, "value".into(), SetOptions::default());
         let written = self.change_copies(level, &group(&[name], ""), set).await;
-        require(&self.cluster, written.is_ok(), SUCCEEDS, || format!("writing {name}: {written:?}"));
+        ensure!(&self.cluster, written.is_ok(), SUCCEEDS, "writing {name}: {written:?}");
     }
 
     /// Makes the non-owner the writer of `keys`, which are separated by spaces. It would forward a plain command.
@@ -201,7 +195,7 @@ impl Episode {
         keys: &str,
         change: impl Fn(&Engine, &[u8]) -> Result<R, CacheError>,
     ) -> Result<(), CacheError> {
-        let mut engine = self.cluster.engine(self.non_owner).ok_or(CacheError::Closed)?.at(level.into());
+        let mut engine = self.cluster.try_engine(self.non_owner)?.at(level.into());
         let keys = Vec::from_iter(keys.split(' ').map(str::as_bytes));
         let _pins = engine.prepare(keys.clone(), Access::Write, level).await?;
         for key in keys {

@@ -1,19 +1,13 @@
 //! Clients add and delete jobs on nodes that may not evict, until the tombstones would fill the memory several
 //! times. Slow loads run meanwhile, and a member may be absent.
 
-use rumour::Loaded;
-
-use super::{call, end};
-use crate::cluster::LOADED_PREFIX;
-use crate::harness::prelude::*;
+use super::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "full-of-tombstones",
     summary: "jobs are added and deleted at a byte limit, during slow loads: no write is refused and no job returns",
-    nodes_default: 3,
-    nodes_min: 3,
     evidence: &[COLLECTED_TOMBSTONE, FORCED_TOMBSTONE],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(3, |world, nodes| Box::pin(script(world, nodes)))
 };
 
 const LIMIT_BYTES: u64 = 1_500_000;
@@ -26,7 +20,6 @@ const OLD_JOBS: usize = 40;
 const LOADS: usize = 8;
 /// Nearly as long as the namespace allows.
 const LOAD_TIME: Duration = Duration::from_secs(4);
-const CONVERGENCE_BOUND: Duration = Duration::from_secs(90);
 
 fn job(number: usize) -> String {
     format!("{SEQUENTIAL_MARK}{number:.<KEY_BYTES$}")
@@ -35,16 +28,12 @@ fn job(number: usize) -> String {
 async fn script(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("events");
     let (live_percent, is_one_absent) = (rng.random_range(40..=65), rng.random::<bool>());
-    let pause = Duration::from_millis(rng.random_range(1..=40));
+    let pause = rng.millis(1..=40);
     world.parameter("churn", (live_percent, is_one_absent, pause));
     let cluster = draw_cluster(&world, nodes);
-    for node in 0..nodes {
-        cluster
-            .limit_memory(node, MemoryLimit { bytes: Some(LIMIT_BYTES), policy: EvictionPolicy::NoEviction });
-    }
-    cluster.start_all().await;
+    cluster.limit_all(MemoryLimit { bytes: Some(LIMIT_BYTES), policy: EvictionPolicy::NoEviction });
+    start_settled(&cluster).await;
     let all = cluster.running();
-    all_settled(&cluster, &all).await;
     for number in 0..OLD_JOBS {
         write(&cluster, 0, Consistency::All, &format!("HSET {} field value", job(number))).await;
     }
@@ -54,7 +43,7 @@ async fn script(world: World, nodes: usize) -> Figures {
             .await;
         lasting += 1;
     }
-    pass(&cluster, Duration::from_millis(rng.random_range(0..12_000))).await;
+    pass(&cluster, rng.millis(0..12_000)).await;
     let (present, absent) = all.split_at(nodes - usize::from(is_one_absent));
     if is_one_absent {
         cluster.cut(Cut::BothWays, present, absent);
@@ -73,15 +62,12 @@ async fn script(world: World, nodes: usize) -> Figures {
     };
     let rule = "deleted jobs stay deleted, and other keys stay";
     eventually(&cluster, rule, CONVERGENCE_BOUND, async || all.iter().find_map(wrong)).await;
-    end(&cluster, 2 * JOBS as u64).await
+    Figures { acked_writes: 2 * JOBS as u64, ..end(&cluster).await }
 }
 
 /// Sends a command that must succeed. Returns whether it did.
 async fn write(cluster: &Cluster, node: usize, level: Consistency, command: &str) -> bool {
-    let reply = call(cluster, node, level, command).await;
-    let rule = "tombstones never cause a write to be refused";
-    require(cluster, reply.is_ok(), rule, || format!("{command:.20} at {}: {reply:?}", node_name(node)));
-    reply.is_ok()
+    succeeds(cluster, node, level, command, "tombstones never cause a write to be refused").await
 }
 
 async fn work(cluster: &Cluster, node: usize, client: usize, pause: Duration) {

@@ -3,8 +3,7 @@
 //! Every write adds an element with a new number: a member, a whole value, or a bit of a counter. A removal reads
 //! the key first. What it has seen must stay removed, and what no removal followed must stay.
 
-use super::call;
-use crate::harness::prelude::*;
+use super::*;
 
 const KEYS: usize = 120;
 /// The expiry of a key that is left to expire. It passes between two rounds.

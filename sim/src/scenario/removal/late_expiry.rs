@@ -1,18 +1,13 @@
 //! A node changes the expiry of values just before their deletes reach it. That write arrives late at the deleter, whose
 //! tombstones lack room. Without them, it would look like a renewal.
 
-use rumour::internals::FaultPoint;
-
-use super::{check_removal, end};
-use crate::harness::prelude::*;
+use super::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "late-expiry",
     summary: "tombstones lack room while a concurrent change of the expiry is delayed: no value returns",
-    nodes_default: NODES,
-    nodes_min: NODES,
     evidence: &[WRITE, COLLECTED_TOMBSTONE],
-    script: |world, _| Box::pin(script(world)),
+    ..Scenario::on(NODES, |world, _| Box::pin(script(world)))
 };
 
 const NODES: usize = 2;
@@ -27,19 +22,18 @@ const TTL_MS: u64 = 3_600_000;
 
 async fn script(world: World) -> Figures {
     let tuning = Tuning { tombstones_limit: 1, ..Tuning::default() };
-    let cluster = Cluster::new(world, NODES, tuning, Writers::Anyone);
-    start_settled(&cluster).await;
+    let cluster = settled_cluster(world, NODES, tuning).await;
 
     let mut renewed = 0;
     // A sync session may overtake the delayed batches of a round.
     for round in 0..6 {
         match race(&cluster, round).await {
             Ok(count) => renewed += count,
-            Err(error) => cluster.violation("a healthy cluster serves its clients", error.to_string()),
+            Err(error) => cluster.violation(SERVES_CLIENTS, error.to_string()),
         }
     }
     check_removal(&cluster, &cluster.running(), Duration::ZERO).await;
-    end(&cluster, renewed).await
+    Figures { acked_writes: renewed, ..end(&cluster).await }
 }
 
 /// Returns the number of values whose expiry was changed before their delete arrived.

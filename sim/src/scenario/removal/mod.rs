@@ -1,33 +1,33 @@
 //! Tombstones are removed while members are absent, memory is short or loads are slow. These scenarios judge
 //! only by what clients were told.
 
-mod absence;
-mod absent_owner;
-mod churn;
+pub(super) mod absence;
+pub(super) mod absent_owner;
+pub(super) mod churn;
 mod keys;
-mod late_expiry;
-mod only_owner;
-mod replacement;
-mod reuse;
-mod unseen;
-mod waiting_sweep;
+pub(super) mod late_expiry;
+pub(super) mod only_owner;
+pub(super) mod replacement;
+pub(super) mod reuse;
+pub(super) mod unseen;
+pub(super) mod waiting_sweep;
 
 use crate::harness::prelude::*;
 
-pub(super) use absence::SCENARIO as LEFT_BEHIND;
-pub(super) use absent_owner::SCENARIO as ABSENT_OWNER;
-pub(super) use churn::SCENARIO as FULL_OF_TOMBSTONES;
-pub(super) use late_expiry::SCENARIO as LATE_EXPIRY;
-pub(super) use only_owner::SCENARIO as ONLY_OWNER;
-pub(super) use replacement::SCENARIO as NEVER_BACK;
-pub(super) use reuse::SCENARIO as PREVIOUS_LIFE;
-pub(super) use unseen::SCENARIO as UNSEEN_WRITES;
-pub(super) use waiting_sweep::SCENARIO as WAITING_SWEEP;
+/// Maximum time until the nodes have found that a member is unreachable, and have synced without it.
+const DETECTION: Duration = Duration::from_secs(30);
 
 /// Sends one command, whose words are separated by spaces.
 async fn call(cluster: &Cluster, node: usize, level: Consistency, command: &str) -> Result<Reply, Failed> {
     let mut client = Client::connect_at(cluster, node, "LOCAL", level).await?;
-    client.call(&Vec::from_iter(command.split(' '))).await
+    client.run(command).await
+}
+
+/// Sends a command, whose failure is a violation of `rule`. Returns whether it has succeeded.
+async fn succeeds(cluster: &Cluster, node: usize, level: Consistency, command: &str, rule: &str) -> bool {
+    let reply = call(cluster, node, level, command).await;
+    ensure!(cluster, reply.is_ok(), rule, "{command:.60} at {}: {reply:?}", node_name(node));
+    reply.is_ok()
 }
 
 /// Checks that `nodes` remove their tombstones once `delay` has passed, apart from those that they report as kept
@@ -39,24 +39,6 @@ async fn check_removal(cluster: &Cluster, nodes: &[usize], delay: Duration) {
             (status.tombstones.saturating_sub(status.collection.kept), status.collection.waiting_for);
         (left > 0).then(|| format!("{} has {left} tombstones, and waits for {waiting:?}", node_name(*node)))
     };
-    eventually(cluster, "removal needs no operator", delay + REMOVAL_BOUND, async || {
-        nodes.iter().find_map(left)
-    })
-    .await;
-}
-
-/// Stops all nodes and returns the measurements.
-async fn end(cluster: &Cluster, acked_writes: u64) -> Figures {
-    let evicted = cluster.evicted();
-    let collected_again = cluster.collected_again();
-    cluster.end().await;
-    let configurations = cluster.configurations();
-    Figures {
-        acked_writes,
-        evicted,
-        collected_again,
-        configurations,
-        removed: cluster.removals(),
-        ..Figures::default()
-    }
+    let rule = "removal needs no operator";
+    eventually(cluster, rule, delay + REMOVAL_BOUND, async || nodes.iter().find_map(left)).await;
 }

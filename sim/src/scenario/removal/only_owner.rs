@@ -1,20 +1,14 @@
 //! A node writes keys of which it reaches only one owner. That owner deletes some of them, runs out of room for their
 //! tombstones, and ends.
 
-use super::{call, end};
-use crate::harness::prelude::*;
+use super::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "only-owner",
     summary: "the only owner that a writer reaches deletes some of its keys and ends: the writer delivers the others",
-    nodes_default: 4,
-    nodes_min: 4,
-    evidence: &[],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(4, |world, nodes| Box::pin(script(world, nodes)))
 };
 
-/// Maximum time until the nodes have noticed a change in who is reachable, and have synced.
-const DETECTION: Duration = Duration::from_secs(30);
 /// Long enough for replication, and for several rounds of removal.
 const PAUSE: Duration = Duration::from_secs(5);
 
@@ -26,16 +20,14 @@ async fn script(world: World, nodes: usize) -> Figures {
         Tuning { rebalance_after: Duration::from_secs(3_600), tombstones_limit: 1, ..Tuning::default() };
     let world = NonZeroU16::new(replicas).into_iter().fold(world, World::with_replicas);
     let cluster = draw_cluster_tuned(&world, nodes, &tuning);
-    cluster.start_all().await;
+    start_settled(&cluster).await;
     let all = cluster.running();
-    all_settled(&cluster, &all).await;
     // Former owners still hold their slots for a moment.
     pass(&cluster, PAUSE).await;
     let keys = [0, 1, 2, 3].map(|number| format!("{SEQUENTIAL_MARK}{{copied}}{number}"));
     let [kept, deleted @ ..] = &keys;
-    let (owners, others): (Vec<usize>, Vec<usize>) = all
-        .iter()
-        .partition(|node| cluster.engine(**node).is_some_and(|engine| engine.holds(kept.as_bytes())));
+    let owners = cluster.owners_of(kept);
+    let others = cluster.all_but(&owners);
     let (owner, writer) = (owners[0], others[0]);
     cluster.cut(Cut::BothWays, &[&others[..], &[owner]].concat(), &owners[1..]);
     pass(&cluster, DETECTION).await;
@@ -51,14 +43,11 @@ async fn script(world: World, nodes: usize) -> Figures {
     if let Some(cache) = cluster.cache(writer) {
         let read = cache.get(deleted[0].clone()).await;
         let rule = "a foreign copy does not outlive its key's tombstone";
-        require(&cluster, matches!(read, Ok(None)), rule, || format!("{read:?}"));
+        ensure!(&cluster, matches!(read, Ok(None)), rule, "{read:?}");
     }
-    if is_stopped {
-        // Whether the owner reports an incomplete handover makes no difference to the writer.
-        let _ = cluster.stop(owner).await;
-    } else {
-        cluster.crash(owner);
-    }
+    // Whether the owner reports an incomplete handover makes no difference to the writer.
+    let fault = if is_stopped { Fault::Stop(owner) } else { Fault::Crash(owner) };
+    fault.inject(&cluster).await;
     cluster.heal();
     start(&cluster, owner).await;
     all_settled(&cluster, &all).await;
@@ -67,10 +56,9 @@ async fn script(world: World, nodes: usize) -> Figures {
         (reply != Ok(Reply::Integer(1))).then(|| format!("{reply:?}"))
     })
     .await;
-    end(&cluster, 0).await
+    end(&cluster).await
 }
 
 async fn write(cluster: &Cluster, node: usize, command: &str) {
-    let reply = call(cluster, node, Consistency::One, command).await;
-    require(cluster, reply.is_ok(), "one owner is enough for a write", || format!("{command}: {reply:?}"));
+    succeeds(cluster, node, Consistency::One, command, "one owner is enough for a write").await;
 }

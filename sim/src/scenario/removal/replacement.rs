@@ -2,17 +2,14 @@
 //! breaks for good. No operator intervenes.
 
 use super::keys::Keys;
-use super::{call, check_removal, end};
-use crate::harness::prelude::*;
+use super::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "never-back",
     summary: "a seed is missing, a dead member is replaced, or a link stays broken: tombstones go and invalidations succeed \
               without an operator",
-    nodes_default: 6,
-    nodes_min: 6,
     evidence: &[COLLECTED_TOMBSTONE, FORCED_TOMBSTONE],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(6, |world, nodes| Box::pin(script(world, nodes)))
 };
 
 /// More than a node can keep without retiring any.
@@ -35,7 +32,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     all_settled(&cluster, &members).await;
     let mut keys = Keys::draw(&cluster);
     keys.fill(&members, 0.9).await;
-    pass(&cluster, Duration::from_millis(rng.random_range(600..5_000))).await;
+    pass(&cluster, rng.millis(600..5_000)).await;
     keys.renew([&members, &members]).await;
     pass(&cluster, PAUSE).await;
     let mut overdue = Instant::now();
@@ -67,15 +64,14 @@ async fn script(world: World, nodes: usize) -> Figures {
     }
     eventually(&cluster, "removed data stays removed, and other writes stay", PAUSE, || keys.wrong(&members))
         .await;
-    end(&cluster, keys.acked_writes()).await
+    Figures { acked_writes: keys.acked_writes(), ..end(&cluster).await }
 }
 
 async fn invalidate(cluster: &Cluster, node: usize) {
     for number in 0..INVALIDATIONS {
         let command = format!("RUMOUR.INVALIDATE PATTERN {SEQUENTIAL_MARK}*-{number}");
-        let reply = call(cluster, node, Consistency::One, &command).await;
         let rule = "invalidations do not fail for an absent member";
-        require(cluster, reply.is_ok(), rule, || format!("{command}: {reply:?}"));
+        succeeds(cluster, node, Consistency::One, &command, rule).await;
         pass(cluster, Duration::from_secs(1)).await;
     }
 }

@@ -1,43 +1,35 @@
 //! A key is reused while one node still holds something of its previous life: a foreign copy that waits for an
 //! owner, or an expired entry that the other owners have removed.
 
-use super::{call, check_removal, end};
-use crate::harness::prelude::*;
+use super::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "previous-life",
     summary: "a key is reused while a node still holds a foreign copy or an expired entry: only the new elements show",
-    nodes_default: 4,
-    nodes_min: 4,
     evidence: &[COLLECTED_TOMBSTONE],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(4, |world, nodes| Box::pin(script(world, nodes)))
 };
 
-const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();
-/// Maximum time until the nodes have found that a member is unreachable, and have synced without it.
-const DETECTION: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_secs(1);
 
 async fn script(world: World, nodes: usize) -> Figures {
     let is_stopped = world.rng("events").random::<bool>();
     world.parameter("is_stopped", is_stopped);
     let tuning = Tuning { rebalance_after: Duration::from_secs(3_600), ..Tuning::default() };
-    let cluster = draw_cluster_tuned(&world.with_replicas(OWNERS), nodes, &tuning);
+    let cluster = draw_cluster_tuned(&world.with_replicas(THREE_OWNERS), nodes, &tuning);
     for node in 0..nodes {
         start(&cluster, node).await;
         // The nodes' rounds of removal must not coincide.
         sleep(Duration::from_millis(130)).await;
     }
-    let all = cluster.running();
-    all_settled(&cluster, &all).await;
+    all_settled(&cluster, &cluster.running()).await;
     pass(&cluster, DETECTION).await;
     let key = format!("{SEQUENTIAL_MARK}set");
-    let (owners, others): (Vec<usize>, Vec<usize>) = all
-        .iter()
-        .partition(|node| cluster.engine(**node).is_some_and(|engine| engine.holds(key.as_bytes())));
+    let owners = cluster.owners_of(&key);
+    let others = cluster.all_but(&owners);
     overtake_first_write(&cluster, &key, &owners).await;
     outlast_tombstone(&cluster, &key, (&owners, others[0]), is_stopped).await;
-    end(&cluster, 0).await
+    end(&cluster).await
 }
 
 /// The second write of a new life reaches the last holder of the expired entry before the first write does.
@@ -55,7 +47,7 @@ async fn overtake_first_write(cluster: &Cluster, key: &str, owners: &[usize]) {
     let mut owners = owners.to_vec();
     owners.sort_by_key(holds);
     let (first, second, last) = (owners[0], owners[1], owners[2]);
-    cluster.slow_down(first, last, Some(LinkFaults { latency_ms: 300, ..LinkFaults::NONE }));
+    cluster.slow_down(first, last, Some(LinkFaults::latency(300)));
     expect(cluster, first, Consistency::Quorum, &format!("SADD {key} first"), 1).await;
     expect(cluster, second, Consistency::One, &format!("SADD {key} second"), 1).await;
     pass(cluster, PAUSE).await;
@@ -72,7 +64,7 @@ async fn outlast_tombstone(
 ) {
     let delay = if is_stopped {
         let stopped = cluster.stop(owners[2]).await;
-        require(cluster, stopped.is_ok(), "a healthy node stops cleanly", || format!("{stopped:?}"));
+        ensure!(cluster, stopped.is_ok(), "a healthy node stops cleanly", "{stopped:?}");
         // The writer drops its queue for a stopped owner, and makes a new one when it next applies its configuration.
         pass(cluster, DETECTION / 2).await;
         PAUSE
@@ -82,14 +74,13 @@ async fn outlast_tombstone(
     };
     // Only a blind write leaves a copy. An update would be forwarded to an owner.
     let reply = call(cluster, writer, Consistency::One, &format!("SET {key} third")).await;
-    require(cluster, reply.is_ok(), "one owner is enough for a write", || format!("{reply:?}"));
+    ensure!(cluster, reply.is_ok(), "one owner is enough for a write", "{reply:?}");
     pass(cluster, PAUSE).await;
     expect(cluster, owners[0], Consistency::Quorum, &format!("DEL {key}"), 1).await;
     check_removal(cluster, &owners[..2], delay).await;
     let copies = cluster.foreign_copies(writer);
-    require(cluster, copies == Some(0), "a foreign copy does not outlive its key's tombstone", || {
-        format!("{} has {copies:?} foreign copies", node_name(writer))
-    });
+    let rule = "a foreign copy does not outlive its key's tombstone";
+    ensure!(cluster, copies == Some(0), rule, "{} has {copies:?} foreign copies", node_name(writer));
     expect(cluster, writer, Consistency::Quorum, &format!("SADD {key} new"), 1).await;
     expect(cluster, writer, Consistency::Quorum, &format!("SCARD {key}"), 1).await;
 }

@@ -1,16 +1,12 @@
 //! Deletes, changes of expiry and flushes race with writes that their node has not received. Whatever the commands
 //! reply, the cluster must end as one server would, which executes them in the order of their times.
 
-use super::{call, check_removal, end};
-use crate::harness::prelude::*;
+use super::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "unseen-writes",
     summary: "deletes, expiries and flushes race with writes in flight: the later command wins",
-    nodes_default: 5,
-    nodes_min: 3,
-    evidence: &[],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(5, |world, nodes| Box::pin(script(world, nodes))).down_to(3)
 };
 
 /// The time between two commands that race. Every link takes longer.
@@ -82,14 +78,12 @@ const AFTER_FLUSH: [[&str; 3]; 9] = [
 
 async fn script(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("events");
-    let links = LinkFaults { latency_ms: rng.random_range(20..=40), ..LinkFaults::NONE };
-    world.parameter("links", links);
-    world.network().set_faults(links);
-    let world = NonZeroU16::new(3).into_iter().fold(world, World::with_replicas);
+    let links = LinkFaults::latency(rng.random_range(20..=40));
+    set_links(&world, links);
+    let world = world.with_replicas(THREE_OWNERS);
     let cluster = Cluster::new(world, nodes, Tuning::default(), Writers::Workload);
-    cluster.start_all().await;
+    start_settled(&cluster).await;
     let mut all = cluster.running();
-    all_settled(&cluster, &all).await;
     pass(&cluster, PAUSE).await;
     all.shuffle(&mut rng);
     let race = Race { cluster: &cluster, writer: all[0], other: all[1] };
@@ -107,7 +101,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     race.with_late_flush(Consistency::One).await;
     race.with_late_flush(Consistency::Quorum).await;
     check_removal(&cluster, &all, PAUSE).await;
-    end(&cluster, 0).await
+    end(&cluster).await
 }
 
 /// A node that writes keys, and another that removes them.
@@ -182,14 +176,13 @@ impl Race<'_> {
 
     /// Drops everything that a node sends.
     fn silence(&self, node: usize) {
-        let others = Vec::from_iter(self.cluster.running().into_iter().filter(|other| *other != node));
-        self.cluster.cut(Cut::OneWay, &[node], &others);
+        self.cluster.cut(Cut::OneWay, &[node], &self.cluster.running_but(&[node]));
     }
 
     /// Returns a key that both nodes own, also if text is appended.
     fn shared_key(&self, name: &str) -> String {
-        let engines = [self.writer, self.other].map(|node| self.cluster.engine(node));
-        let is_shared = |key: &String| engines.iter().flatten().all(|engine| engine.holds(key.as_bytes()));
+        let is_shared =
+            |key: &String| self.cluster.owns(self.writer, key) && self.cluster.owns(self.other, key);
         (0..10_000).map(|tag| format!("{SEQUENTIAL_MARK}{{{tag}}}{name}")).find(is_shared).unwrap_or_default()
     }
 
@@ -197,7 +190,7 @@ impl Race<'_> {
         let began = Instant::now();
         self.send(self.other, Consistency::One, commands, key).await;
         let took = began.elapsed();
-        require(self.cluster, took <= bound, rule, || format!("{commands} took {took:?}"));
+        ensure!(self.cluster, took <= bound, rule, "{commands} took {took:?}");
     }
 
     async fn send(&self, node: usize, level: Consistency, commands: &str, key: &str) {
@@ -206,12 +199,12 @@ impl Race<'_> {
                 return call_method(&cache, method, key).await;
             }
             let commands = commands.replace(" K", &format!(" {key}"));
-            let words = Vec::from_iter(commands.split(';').map(|command| Vec::from_iter(command.split(' '))));
+            let pipeline = Vec::from_iter(commands.split(';').map(words));
             let mut client = Client::connect_at(self.cluster, node, "LOCAL", level).await?;
-            client.pipeline(&Vec::from_iter(words.iter().map(Vec::as_slice))).await.map(drop)
+            client.pipeline(&pipeline).await.map(drop)
         };
         let outcome = sent.await;
-        require(self.cluster, outcome.is_ok(), "commands succeed", || format!("{commands}: {outcome:?}"));
+        ensure!(self.cluster, outcome.is_ok(), "commands succeed", "{commands}: {outcome:?}");
     }
 
     /// Checks the reply to `read` for each key at every node.
@@ -221,9 +214,7 @@ impl Race<'_> {
         let checks = Vec::from_iter(reads).into_iter().map(async |(key, node)| {
             let command = read.replace(" K", &format!(" {key}"));
             let reply = call(self.cluster, node, Consistency::One, &command).await.and_then(Reply::number);
-            require(self.cluster, reply == Ok(expected), rule, || {
-                format!("{command} at {}: {reply:?}", node_name(node))
-            });
+            ensure!(self.cluster, reply == Ok(expected), rule, "{command} at {}: {reply:?}", node_name(node));
         });
         join_all(checks).await;
     }

@@ -1,20 +1,15 @@
 //! A sweep of spent shares may need agreed watermarks. While it waits, nodes must exchange them in every sync session,
 //! even without tombstones.
 
-use super::{call, end};
-use crate::harness::prelude::*;
+use super::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "waiting-sweep",
     summary: "the agreed time keeps advancing while a sweep of spent shares waits",
-    nodes_default: NODES,
-    nodes_min: NODES,
-    evidence: &[],
-    script: |world, _| Box::pin(script(world)),
+    ..Scenario::on(NODES, |world, _| Box::pin(script(world)))
 };
 
 const NODES: usize = 2;
-const SECOND: Duration = Duration::from_secs(1);
 /// The writers' reports count only after twice this time. Until then, only watermarks advance the agreed time.
 const SKEW: Duration = Duration::from_secs(20);
 /// Long enough for the watermarks to pass the reports from the cluster's start.
@@ -24,17 +19,14 @@ const STEP: Duration = Duration::from_secs(10);
 
 async fn script(world: World) -> Figures {
     let tuning = Tuning { sync_interval: SECOND, max_clock_skew: SKEW, ..Tuning::default() };
-    let cluster = Cluster::new(world, NODES, tuning, Writers::Anyone);
-    start_settled(&cluster).await;
+    let cluster = settled_cluster(world, NODES, tuning).await;
     pass(&cluster, IDLE).await;
 
     // The key stays, so it leaves no tombstone. A writer would drop the share at once if it removed the field itself.
     for (node, command) in
         [(0, "HSET +votes kept 1"), (0, "HINCRBY +votes field 5"), (1, "HDEL +votes field")]
     {
-        let reply = call(&cluster, node, Consistency::One, command).await;
-        let rule = "a healthy cluster serves its clients";
-        require(&cluster, reply.is_ok(), rule, || format!("{command}: {reply:?}"));
+        succeeds(&cluster, node, Consistency::One, command, SERVES_CLIENTS).await;
         pass(&cluster, SECOND).await;
     }
 
@@ -47,5 +39,5 @@ async fn script(world: World) -> Figures {
         });
     }
     cluster.check_shares_are_dropped().await;
-    end(&cluster, 0).await
+    end(&cluster).await
 }

@@ -1,11 +1,6 @@
 //! Checks that routed increments take effect once if they are answered, and at most once otherwise.
 
-use rumour::internals::FaultPoint;
-
-use super::faults::{Disruption, await_one_primary};
-use super::interleavings::links_from_primary;
-use super::{CONVERGENCE_BOUND, SECOND, SHUFFLING, SLOW, key_named, with_links};
-use crate::harness::prelude::*;
+use super::*;
 
 /// Increments the total and the attempt's own field, and returns the total.
 const SCRIPT: &str = "redis.call('HINCRBY', KEYS[2], ARGV[1], 1) return redis.call('INCR', KEYS[1])";
@@ -26,48 +21,47 @@ pub(super) struct Counters<'a> {
     via: Via,
     total: String,
     runs: String,
-    /// The reply to each attempt, which is the total.
-    attempts: RefCell<Vec<Option<i64>>>,
+    /// The reply to each attempt is the total.
+    attempts: History<(), i64>,
 }
 
 impl<'a> Counters<'a> {
     pub(super) fn new(cluster: &'a Cluster, fault: Disruption, via: Via) -> Self {
         let [total, runs] = ["total", "runs"].map(|name| key_named(format_args!("{name}-{fault:?}")));
-        Self { cluster, fault, via, total, runs, attempts: RefCell::default() }
+        Self { cluster, fault, via, total, runs, attempts: History::default() }
     }
 
     pub(super) async fn step(&self, client: &mut Client) -> Result<(), Failed> {
-        let attempt = self.attempts.borrow().len();
-        self.attempts.borrow_mut().push(None);
-        let field = attempt.to_string();
-        let total = match self.via {
-            Via::Commands => {
-                client.call(&["HINCRBY", &self.runs, &field, "1"]).await?;
-                client.call(&["INCR", &self.total]).await?
-            }
-            Via::Script => client.call(&["EVAL", SCRIPT, "2", &self.total, &self.runs, &field]).await?,
+        let field = self.attempts.len().to_string();
+        let increment = async {
+            let total = match self.via {
+                Via::Commands => {
+                    client.call(&["HINCRBY", &self.runs, &field, "1"]).await?;
+                    client.call(&["INCR", &self.total]).await?
+                }
+                Via::Script => client.call(&["EVAL", SCRIPT, "2", &self.total, &self.runs, &field]).await?,
+            };
+            total.number()
         };
-        self.attempts.borrow_mut()[attempt] = Some(total.number()?);
-        Ok(())
+        self.attempts.record((), increment).await.map(drop)
     }
 
     /// Checks the replies and the final state, once the cluster has recovered.
     pub(super) async fn check(&self) -> Result<(), Failed> {
-        let (cluster, fault, attempts) = (self.cluster, self.fault, self.attempts.take());
+        let Self { cluster, fault, .. } = *self;
+        let attempts = Vec::from_iter(self.attempts.calls().iter().map(|call| call.outcome.clone().ok()));
         let mut answered = Vec::from_iter(attempts.iter().flatten().copied());
         answered.sort_unstable();
         let repeated = answered.windows(2).find(|pair| pair[0] == pair[1]);
-        require(cluster, fault.splits() || repeated.is_none(), "increments return distinct totals", || {
-            format!("{fault:?}: {repeated:?}")
-        });
+        let rule = "increments return distinct totals";
+        ensure!(cluster, fault.splits() || repeated.is_none(), rule, "{fault:?}: {repeated:?}");
         let allowed = answered.len() as i64..=attempts.len() as i64;
         let shown = read_everywhere(cluster, "local", &["GET", &self.total]).await?;
         let rule = "a counter lies between its answered and its attempted increments";
         require(cluster, shown.iter().all(|value| allowed.contains(value)), rule, || {
             format!("{fault:?}: {shown:?}, allowed {allowed:?}")
         });
-        let pairs = call_once(cluster, 0, "all", &["HGETALL", &self.runs]).await?.items()?;
-        let pairs = pairs.into_iter().map(Reply::number).collect::<Result<Vec<_>, _>>()?;
+        let pairs = call_once(cluster, 0, "all", &["HGETALL", &self.runs]).await?.numbers()?;
         let runs = BTreeMap::from_iter(pairs.chunks_exact(2).map(|pair| (pair[0], pair[1])));
         for (attempt, reply) in (0..).zip(&attempts) {
             let runs = runs.get(&attempt).copied().unwrap_or(0);
@@ -101,9 +95,8 @@ pub(super) async fn check_stopping_receiver(cluster: &Cluster) -> Result<(), Fai
     let (failure, ()) = with_links(cluster, &[link], SLOW, join(increment, stop)).await;
     let total = call_once(cluster, primary, "all", &["GET", &key]).await?.number()?;
     let is_complete = total == answered && matches!(failure, Failed::Unavailable(_));
-    require(cluster, is_complete, "a stopping node answers the commands that it has forwarded", || {
-        format!("{answered} of {total} were answered, and then: {failure}")
-    });
+    let rule = "a stopping node answers the commands that it has forwarded";
+    ensure!(cluster, is_complete, rule, "{answered} of {total} were answered, and then: {failure}");
     start(cluster, receiver).await;
     Ok(())
 }
@@ -132,12 +125,8 @@ pub(super) async fn check_returning_primary(cluster: &Cluster) -> Result<(), Fai
         let clients = join_all((0..cluster.len() * CLIENTS_PER_NODE).map(increment));
         let settle = async {
             all_settled(cluster, &Vec::from_iter(0..cluster.len())).await;
-            let leads = || {
-                cluster
-                    .engine(primary)
-                    .and_then(|engine| engine.status().routing)
-                    .is_some_and(|it| it.slots > 0)
-            };
+            let routing = || cluster.engine(primary)?.status().routing;
+            let leads = || routing().is_some_and(|routing| routing.slots > 0);
             let waits = async || (!leads()).then(|| node_name(primary));
             eventually(cluster, "a returning primary takes over", CONVERGENCE_BOUND, waits).await;
             // The members would otherwise lag for as long as the clients write.
@@ -155,8 +144,7 @@ pub(super) async fn check_returning_primary(cluster: &Cluster) -> Result<(), Fai
     let mut totals = totals.take();
     totals.sort_unstable();
     let wrong = (1..).zip(&totals).find(|(expected, total)| expected != *total);
-    require(cluster, wrong.is_none(), "a returning primary continues where its substitute stopped", || {
-        format!("expected and answered total: {wrong:?}")
-    });
+    let rule = "a returning primary continues where its substitute stopped";
+    ensure!(cluster, wrong.is_none(), rule, "expected and answered total: {wrong:?}");
     Ok(())
 }

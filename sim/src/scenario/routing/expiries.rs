@@ -1,11 +1,8 @@
 //! Lets keys expire in every way, and checks what a subscriber of `expired` events at each node receives.
 
-use super::faults::{await_one_primary, primary_of};
-use super::interleavings::links_from_primary;
 use super::messages::{Received, receive_during};
 use super::turns::restart;
-use super::{LAGGING, SECOND, key_named, with_links};
-use crate::harness::prelude::*;
+use super::*;
 
 const CHANNEL: &str = "__keyevent@0__:expired";
 /// The time after an expiry in which any node has reported it.
@@ -36,7 +33,7 @@ async fn check_healthy(cluster: &Cluster) -> Result<(), Failed> {
             let mut client = Client::connect(cluster, node, "local").await?;
             client.call(&["SET", &key, "old", "PX", "1"]).await?;
             sleep(Duration::from_millis(2)).await;
-            let is_owner = cluster.engine(node).is_some_and(|engine| engine.holds(key.as_bytes()));
+            let is_owner = cluster.owns(node, &key);
             let has_expired = match index % 3 {
                 0 if is_owner => client.call(&["SET", &key, "new", "GET"]).await? == Reply::Bulk(None),
                 1 => client.call(&["GET", &key]).await.map(|_| true)?,
@@ -53,7 +50,7 @@ async fn check_healthy(cluster: &Cluster) -> Result<(), Failed> {
         received.messages.retain(|key| !renewed.borrow().contains(key));
         received.messages.sort();
         let is_exact = received.messages == *expired.borrow() && !received.is_disconnected;
-        require(cluster, is_exact, "a healthy cluster reports each expiry once", || format!("{received:?}"));
+        ensure!(cluster, is_exact, "a healthy cluster reports each expiry once", "{received:?}");
     }
     Ok(())
 }
@@ -72,9 +69,7 @@ async fn check_late_renewal(cluster: &Cluster) -> Result<(), Failed> {
         Ok(())
     };
     for received in receive_during(cluster, &cluster.running(), CHANNEL, renew).await? {
-        require(cluster, received.messages.is_empty(), "a renewed key is not reported", || {
-            format!("{received:?}")
-        });
+        ensure!(cluster, received.messages.is_empty(), "a renewed key is not reported", "{received:?}");
     }
     await_one_primary(cluster).await;
     Ok(())
@@ -129,7 +124,7 @@ async fn check_relay(cluster: &Cluster) -> Result<(), Failed> {
         for received in receive_during(cluster, &[node], CHANNEL, work).await? {
             let rule = "only a missed expiry or a lasting relay disconnects a subscriber";
             let is_informed = received.is_disconnected || received.messages.contains(&key);
-            require(cluster, is_informed == (expires || !crashes), rule, || format!("{received:?}"));
+            ensure!(cluster, is_informed == (expires || !crashes), rule, "{received:?}");
         }
         cluster.heal();
         if crashes {
@@ -147,7 +142,7 @@ async fn check_crash(
     keys: &[String],
     write: impl Future<Output = Result<(), Failed>>,
 ) -> Result<(), Failed> {
-    let survivors = Vec::from_iter((0..cluster.len()).filter(|node| *node != victim));
+    let survivors = cluster.all_but(&[victim]);
     let work = async {
         write.await?;
         cluster.crash(victim);
@@ -159,9 +154,8 @@ async fn check_crash(
     for Received { node, messages, is_disconnected, .. } in &subscribers {
         let count = |key: &String| messages.iter().filter(|message| *message == key).count();
         let is_complete = *is_disconnected || keys.iter().all(|key| count(key) == 1);
-        require(cluster, is_complete, "a subscriber gets each expiry once, or is disconnected", || {
-            format!("at {}: {messages:?}", node_name(*node))
-        });
+        let rule = "a subscriber gets each expiry once, or is disconnected";
+        ensure!(cluster, is_complete, rule, "at {}: {messages:?}", node_name(*node));
     }
     let has_one = subscribers.iter().any(|received| !received.is_disconnected);
     require(cluster, has_one, "one crash does not disconnect all subscribers", || node_name(victim));

@@ -1,9 +1,6 @@
 //! Strikes the primary with a fault while clients at all nodes repeat an operation.
 
-use rumour::placement::slot_of;
-
-use super::{CONVERGENCE_BOUND, SECOND, SHUFFLING, key_named, with_links};
-use crate::harness::prelude::*;
+use super::*;
 
 /// Maximum time without a successful operation after the primary has crashed.
 const FAILOVER_BOUND: Duration = Duration::from_secs(10);
@@ -96,9 +93,8 @@ pub(super) async fn repeat_during(
     let (outcomes, period) = join(repeated, clients.strike()).await;
     outcomes.into_iter().collect::<Result<(), Failed>>()?;
     let failures = clients.failures.take();
-    require(cluster, failures.is_empty() || !fault.is_graceful(), "a handover fails no command", || {
-        format!("{fault:?}: {failures:?}")
-    });
+    let rule = "a handover fails no command";
+    ensure!(cluster, failures.is_empty() || !fault.is_graceful(), rule, "{fault:?}: {failures:?}");
     cluster.converge(CONVERGENCE_BOUND).await;
     await_one_primary(cluster).await;
     Ok(period)
@@ -142,7 +138,7 @@ impl Clients<'_> {
                 }
             }
             let pause_ms = if self.is_busy.get() { 0..20 } else { 100..700 };
-            sleep(Duration::from_millis(rng.random_range(pause_ms))).await;
+            sleep(rng.millis(pause_ms)).await;
         }
         let (bound, rule) = if fault.deposes() {
             (REPLY_BOUND, "both sides of a partition continue")
@@ -159,12 +155,12 @@ impl Clients<'_> {
     async fn strike(&self) -> (Instant, Instant) {
         let (cluster, primary) = (self.cluster, self.primary);
         let mut rng = cluster.world().rng(&format!("times of {:?}", self.fault));
-        sleep(Duration::from_millis(rng.random_range(200..500))).await;
+        sleep(rng.millis(200..500)).await;
         self.rests.set(self.fault.stops_primary());
         while self.rests.get() && self.is_at_primary.get() && cluster.engine(primary).is_some() {
             sleep(Duration::from_millis(5)).await;
         }
-        sleep(Duration::from_millis(rng.random_range(100..200))).await;
+        sleep(rng.millis(100..200)).await;
         let began = Instant::now();
         let away = self.begin(&mut rng).await;
         self.is_busy.set(false);
@@ -211,8 +207,7 @@ impl Clients<'_> {
             Disruption::Partition => {
                 // Each side has an owner, and the primary's side may also have a node that is none.
                 let key = key_named("");
-                let lacks = |node: &usize| cluster.engine(*node).is_some_and(|it| !it.holds(key.as_bytes()));
-                let companion = (0..cluster.len()).find(lacks);
+                let companion = cluster.running().into_iter().find(|node| !cluster.owns(*node, &key));
                 let (left, right): (Vec<_>, Vec<_>) =
                     (0..cluster.len()).partition(|node| *node == primary || Some(*node) == companion);
                 cluster.cut(Cut::BothWays, &left, &right);
@@ -249,8 +244,7 @@ impl Clients<'_> {
 pub(super) async fn await_one_primary(cluster: &Cluster) {
     let amiss = || async {
         move_towards_first_node(cluster).await;
-        let engines = (0..cluster.len()).filter_map(|node| cluster.engine(node));
-        let statuses = Vec::from_iter(engines.filter_map(|engine| engine.status().routing));
+        let statuses = Vec::from_iter(cluster.engines().filter_map(|engine| engine.status().routing));
         let slots = Vec::from_iter(statuses.iter().map(|status| status.slots as usize));
         let is_settled = slots.iter().sum::<usize>() == rumour::placement::SLOTS
             && primary_of(cluster, &key_named("")).is_ok_and(|primary| slots.get(primary) > Some(&0))

@@ -1,10 +1,8 @@
 //! Creates a new consumer group every few seconds from all nodes, as workers do when they start. Both sides of a
 //! partition then create the same group, at different IDs, and every second time also its stream.
 
-use super::faults::Disruption;
-use super::groups::{pending_ids, text};
-use super::key_named;
-use crate::harness::prelude::*;
+use super::groups::pending_ids;
+use super::*;
 
 const ROUND_S: u64 = 3;
 
@@ -39,7 +37,7 @@ impl<'a> Creators<'a> {
         let (key, group) = self.names(round);
         client.call(&["XADD", &key, "NOMKSTREAM", "*", "job", "0"]).await?;
         tolerate(client.call(&["XGROUP", "CREATE", &key, &group, "$", "MKSTREAM"]).await, "BUSYGROUP")?;
-        let id = text(client.call(&["XADD", &key, "*", "job", "1"]).await?)?;
+        let id = client.call(&["XADD", &key, "*", "job", "1"]).await?.text()?;
         self.owed.borrow_mut().entry(round).or_default().insert(id);
         // The primary may have changed since the creation.
         let read = ["XREADGROUP", "GROUP", &group, "first", "COUNT", "1", "STREAMS", &key, ">"];
@@ -55,7 +53,7 @@ impl<'a> Creators<'a> {
             let pending = pending_ids(self.cluster, 0, "all", (&key, &group)).await?;
             let lost = Vec::from_iter(owed.difference(&pending));
             let rule = "a group delivers every entry after any of its creations";
-            require(self.cluster, lost.is_empty(), rule, || format!("{key}, group {group}: not {lost:?}"));
+            ensure!(self.cluster, lost.is_empty(), rule, "{key}, group {group}: not {lost:?}");
         }
         Ok(())
     }

@@ -1,9 +1,7 @@
 //! Consumes a stream with a group at all nodes, and compares the group's final state with what the consumers saw.
 
-use super::faults::{Disruption, repeat_during};
 use super::group_creation::Creators;
-use super::{CONVERGENCE_BOUND, key_named};
-use crate::harness::prelude::*;
+use super::*;
 
 const GROUP: &str = "workers";
 /// How long consumers sleep before entries arrive.
@@ -123,26 +121,15 @@ impl Consumers<'_> {
     async fn add(&self, client: &mut Client) -> Result<(), Failed> {
         let job = self.model.borrow().jobs;
         self.model.borrow_mut().jobs += 1;
-        let id = text(client.call(&["XADD", &self.key, "*", "job", &job.to_string()]).await?)?;
+        let id = client.call(&["XADD", &self.key, "*", "job", &job.to_string()]).await?.text()?;
         self.model.borrow_mut().added.push((id, job));
         Ok(())
     }
 
     async fn read(&self, client: &mut Client, consumer: &str, count: &str) -> Result<Vec<Entry>, Failed> {
-        let read = [
-            "XREADGROUP",
-            "GROUP",
-            GROUP,
-            consumer,
-            "COUNT",
-            count,
-            "BLOCK",
-            "200",
-            "STREAMS",
-            &self.key,
-            ">",
-        ];
-        let entries = delivered(client.call(&read).await?)?;
+        let read =
+            format!("XREADGROUP GROUP {GROUP} {consumer} COUNT {count} BLOCK 200 STREAMS {} >", self.key);
+        let entries = delivered(client.run(&read).await?)?;
         for entry in &entries {
             *self.model.borrow_mut().deliveries.entry(entry.clone()).or_default() += 1;
         }
@@ -171,14 +158,11 @@ impl Consumers<'_> {
         let was_claimed = |id: &String| pending.contains(id) || acknowledgements.contains_key(id);
         let lost =
             Vec::from_iter(owed.iter().filter(|it| !deliveries.contains_key(*it) && !was_claimed(&it.0)));
-        require(cluster, lost.is_empty(), "a group delivers every entry", || {
-            format!("{fault:?}: not {lost:?}")
-        });
+        ensure!(cluster, lost.is_empty(), "a group delivers every entry", "{fault:?}: not {lost:?}");
         let count_max = 1 + usize::from(fault.splits()) + usize::from(self.may_miss_writes);
         let repeated = Vec::from_iter(deliveries.iter().filter(|(_, count)| **count > count_max));
-        require(cluster, repeated.is_empty(), "only a split or a missed write repeats a delivery", || {
-            format!("{fault:?}: {repeated:?}")
-        });
+        let rule = "only a split or a missed write repeats a delivery";
+        ensure!(cluster, repeated.is_empty(), rule, "{fault:?}: {repeated:?}");
         Ok(())
     }
 
@@ -195,15 +179,13 @@ impl Consumers<'_> {
                 acknowledgements.get(*id) == Some(&true) && is_unique(id) && !self.may_lose_writes()
             };
             let revived = Vec::from_iter(pending.iter().filter(is_revived));
-            require(cluster, revived.is_empty(), "an acknowledged entry is not pending", || {
-                format!("{fault:?}, at {node}: {revived:?}")
-            });
+            let rule = "an acknowledged entry is not pending";
+            ensure!(cluster, revived.is_empty(), rule, "{fault:?}, at {node}: {revived:?}");
             let is_dropped = |(id, _): &&Entry| !pending.contains(id) && !acknowledgements.contains_key(id);
             let survivors = deliveries.keys().filter(|it| !self.may_lose_writes() || all.contains(it));
             let dropped = Vec::from_iter(survivors.filter(is_dropped));
-            require(cluster, dropped.is_empty(), "an entry is pending until it is acknowledged", || {
-                format!("{fault:?}, at {node}: {dropped:?}")
-            });
+            let rule = "an entry is pending until it is acknowledged";
+            ensure!(cluster, dropped.is_empty(), rule, "{fault:?}, at {node}: {dropped:?}");
         }
         Ok(())
     }
@@ -217,21 +199,17 @@ pub(super) async fn pending_ids(
 ) -> Result<BTreeSet<String>, Failed> {
     let list = ["XPENDING", key, group, "-", "+", "1000000"];
     let pending = call_once(cluster, node, route, &list).await?.items()?;
-    pending.into_iter().map(|pending| text(item(pending, 0)?)).collect()
+    pending.into_iter().map(|pending| item(pending, 0)?.text()).collect()
 }
 
 fn item(reply: Reply, index: usize) -> Result<Reply, Failed> {
     reply.items()?.into_iter().nth(index).ok_or_else(|| Failed::Other("an array is too short".to_owned()))
 }
 
-pub(super) fn text(reply: Reply) -> Result<String, Failed> {
-    Ok(String::from_utf8_lossy(&reply.value()?.unwrap_or_default()).into_owned())
-}
-
 fn entries(reply: Reply) -> Result<Vec<Entry>, Failed> {
     let parse = |entry: Reply| -> Result<Entry, Failed> {
         match <[Reply; 2]>::try_from(entry.items()?) {
-            Ok([id, fields]) => Ok((text(id)?, item(fields, 1)?.number()? as usize)),
+            Ok([id, fields]) => Ok((id.text()?, item(fields, 1)?.number()? as usize)),
             Err(other) => Err(Failed::Other(format!("{other:?} is not an entry"))),
         }
     };
@@ -247,10 +225,8 @@ fn delivered(reply: Reply) -> Result<Vec<Entry>, Failed> {
 async fn check_blocked_consumers(cluster: &Cluster, name: &str) -> Result<(), Failed> {
     let key = create(cluster, name).await?;
     let consume = async |node: usize| {
-        let consumer = node.to_string();
-        let read =
-            ["XREADGROUP", "GROUP", GROUP, &consumer, "COUNT", "1", "BLOCK", "5000", "STREAMS", &key, ">"];
-        delivered(call_once(cluster, node, "local", &read).await?)
+        let read = format!("XREADGROUP GROUP {GROUP} {node} COUNT 1 BLOCK 5000 STREAMS {key} >");
+        delivered(call_once(cluster, node, "local", &words(&read)).await?)
     };
     let produce = async {
         sleep(CONSUMERS_HEAD_START).await;
@@ -262,11 +238,9 @@ async fn check_blocked_consumers(cluster: &Cluster, name: &str) -> Result<(), Fa
     let (shares, added_at) = join(join_all((0..cluster.len()).map(consume)), produce).await;
     let (shares, took) = (shares.into_iter().collect::<Result<Vec<_>, _>>()?, added_at?.elapsed());
     let jobs = BTreeSet::from_iter(shares.iter().flatten().map(|(_, job)| *job));
-    require(
-        cluster,
-        jobs.len() == cluster.len() && took <= WAKE_BOUND,
-        "each blocked consumer gets an entry",
-        || format!("{key}: {shares:?} after {took:?}"),
-    );
+    let rule = "each blocked consumer gets an entry";
+    require(cluster, jobs.len() == cluster.len() && took <= WAKE_BOUND, rule, || {
+        format!("{key}: {shares:?} after {took:?}")
+    });
     Ok(())
 }

@@ -1,8 +1,6 @@
 //! Adds to one HyperLogLog at all nodes without routing, and checks that every addition counts.
 
-use super::faults::{Disruption, repeat_during};
-use super::key_named;
-use crate::harness::prelude::*;
+use super::*;
 
 pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
     // An unrouted write may be lost in a crash.
@@ -26,12 +24,10 @@ pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
         }
         let expected = call_once(cluster, 0, "all", &["PFCOUNT", &model]).await?.number()?;
         let shown = read_everywhere(cluster, "local", &["PFCOUNT", &key]).await?;
-        require(
-            cluster,
-            shown.iter().all(|count| *count == expected),
-            "concurrent additions all count",
-            || format!("{fault:?}: {shown:?} instead of {expected}"),
-        );
+        let rule = "concurrent additions all count";
+        require(cluster, shown.iter().all(|count| *count == expected), rule, || {
+            format!("{fault:?}: {shown:?} instead of {expected}")
+        });
     }
     Ok(())
 }

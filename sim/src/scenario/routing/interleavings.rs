@@ -1,8 +1,6 @@
 //! Mixes routed and local commands in a healthy cluster, on links whose writes a reply could overtake.
 
-use super::faults::primary_of;
-use super::{LAGGING, SECOND, SHUFFLING, SLOW, key_named, with_links};
-use crate::harness::prelude::*;
+use super::*;
 
 const TRANSACTIONS_PER_NODE: usize = 3;
 /// Maximum attempts of one transaction. Each abort requires a commit of another client.
@@ -23,7 +21,7 @@ pub(super) async fn check_races(cluster: &Cluster, name: &str) -> Result<(), Fai
             let won =
                 with_links(cluster, &[link], SLOW, races).await.into_iter().collect::<Result<Vec<_>, _>>()?;
             let winners = won.iter().filter(|won| **won).count();
-            require(cluster, winners == 1, "a racing SET NX has one winner", || format!("{key}: {won:?}"));
+            ensure!(cluster, winners == 1, "a racing SET NX has one winner", "{key}: {won:?}");
         }
     }
     Ok(())
@@ -53,9 +51,7 @@ pub(super) async fn check_release(cluster: &Cluster) -> Result<(), Failed> {
         with_links(cluster, &[(primary, other)], SLOW, lock_and_release).await?;
         sleep(SECOND / 2).await;
         let shown = read_everywhere(cluster, "local", &["EXISTS", &key]).await?;
-        require(cluster, shown.iter().all(|count| *count == 0), "a deleted lock is gone", || {
-            format!("{key}: {shown:?}")
-        });
+        ensure!(cluster, shown.iter().all(|count| *count == 0), "a deleted lock is gone", "{key}: {shown:?}");
     }
     Ok(())
 }
@@ -74,9 +70,8 @@ pub(super) async fn check_jobs(cluster: &Cluster) -> Result<(), Failed> {
             Ok::<_, Failed>(!taken.is_empty() && client.call(&["EXISTS", &job]).await?.number()? == 1)
         };
         let is_found = with_links(cluster, &[(*producer, worker)], SLOW, produce_and_take).await?;
-        require(cluster, is_found, "a worker finds the job that it took", || {
-            format!("{job} from {} at {}", node_name(*producer), node_name(worker))
-        });
+        let rule = "a worker finds the job that it took";
+        ensure!(cluster, is_found, rule, "{job} from {} at {}", node_name(*producer), node_name(worker));
     }
     Ok(())
 }
@@ -114,9 +109,8 @@ pub(super) async fn check_transactions(cluster: &Cluster) -> Result<(), Failed> 
     outcomes.into_iter().flatten().collect::<Result<(), Failed>>()?;
     let commits = (2 * cluster.len() * TRANSACTIONS_PER_NODE) as i64;
     let shown = read_everywhere(cluster, "local", &["GET", &key]).await?;
-    require(cluster, shown.iter().all(|value| *value == commits), "WATCH loses no update", || {
-        format!("{shown:?} after {commits} commits")
-    });
+    let rule = "WATCH loses no update";
+    ensure!(cluster, shown.iter().all(|value| *value == commits), rule, "{shown:?} after {commits} commits");
     Ok(())
 }
 

@@ -1,13 +1,8 @@
 //! Publishes numbered messages through all nodes, and checks what a subscriber at each node receives.
 
-use std::pin::pin;
-
 use futures_util::future::{Either, FutureExt, select};
 
-use super::faults::{Disruption, await_one_primary, primary_of, repeat_during};
-use super::interleavings::links_from_primary;
-use super::{SECOND, SHUFFLING, SLOW, key_named, with_links};
-use crate::harness::prelude::*;
+use super::*;
 
 const STORE_AND_PUBLISH: &str =
     "redis.call('SET', KEYS[1], 'result') redis.call('PUBLISH', ARGV[1], ARGV[2])";
@@ -76,13 +71,10 @@ async fn check_unsent_message(cluster: &Cluster) -> Result<(), Failed> {
     let channel = Channel::new(cluster, "unsent");
     let key = key_named("unsent");
     let primary = primary_of(cluster, &key)?;
-    let others = Vec::from_iter((0..cluster.len()).filter(|node| *node != primary));
-    let has_key = |node: &usize| cluster.engine(*node).is_some_and(|engine| engine.exists(key.as_bytes()));
+    let others = cluster.all_but(&[primary]);
+    let has_arrived = || others.iter().any(|node| cluster.shows(*node, &key));
     let crash = async {
-        let deadline = Instant::now() + SECOND;
-        while !others.iter().any(has_key) && Instant::now() < deadline {
-            sleep(Duration::from_millis(1)).await;
-        }
+        poll_until(SECOND, Duration::from_millis(1), has_arrived).await;
         // The write reaches the remaining owners.
         sleep(Duration::from_millis(20)).await;
         cluster.crash(primary);
@@ -233,26 +225,19 @@ impl<'a> Channel<'a> {
         for Received { node, messages, early, is_disconnected } in subscribers {
             let at = format!("{fault:?}, at {}", node_name(*node));
             let distinct = BTreeSet::from_iter(messages);
-            require(cluster, distinct.len() == messages.len(), "no message arrives twice", || {
-                format!("{at}: {messages:?}")
-            });
+            let rule = "no message arrives twice";
+            ensure!(cluster, distinct.len() == messages.len(), rule, "{at}: {messages:?}");
             let missed = answered.iter().find(|(message, _)| !distinct.contains(message));
             let rule = "a subscriber that missed a message is disconnected";
-            require(cluster, missed.is_none() || *is_disconnected, rule, || format!("{at}: {missed:?}"));
+            ensure!(cluster, missed.is_none() || *is_disconnected, rule, "{at}: {missed:?}");
             if !is_healthy {
                 continue;
             }
             require(cluster, !is_disconnected, "a healthy cluster keeps its subscribers", || at.clone());
-            require(
-                cluster,
-                early.is_empty(),
-                "a subscriber can read what was written before a message",
-                || format!("{at}: {early:?}"),
-            );
+            let rule = "a subscriber can read what was written before a message";
+            ensure!(cluster, early.is_empty(), rule, "{at}: {early:?}");
             let differs = messages.iter().zip(&subscribers[0].messages).find(|(one, other)| one != other);
-            require(cluster, differs.is_none(), "all subscribers see one order", || {
-                format!("{at}: {differs:?}")
-            });
+            ensure!(cluster, differs.is_none(), "all subscribers see one order", "{at}: {differs:?}");
         }
         let miscounted =
             answered.iter().find(|(_, count)| count.is_some_and(|it| it != subscribers.len() as i64));

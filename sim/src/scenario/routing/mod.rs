@@ -18,25 +18,21 @@ mod registers;
 mod scripts;
 mod turns;
 
-use self::faults::Disruption;
+use self::faults::{Disruption, await_one_primary, primary_of, repeat_during};
+use self::interleavings::links_from_primary;
 use crate::harness::prelude::*;
 
-const SECOND: Duration = Duration::from_secs(1);
-const CONVERGENCE_BOUND: Duration = Duration::from_secs(90);
 /// A link on which a reply often overtakes the write that was sent before it.
 const SHUFFLING: LinkFaults = LinkFaults { reorder_share: 0.3, hold_back_ms_max: 50, ..LinkFaults::NONE };
 /// A link that messages through a third node overtake. It stays below the limit at which a member lags.
-const SLOW: LinkFaults = LinkFaults { latency_ms: 90, ..LinkFaults::NONE };
+const SLOW: LinkFaults = LinkFaults::latency(90);
 /// A link that is too slow for the replication barrier, but fast enough for the failure detector.
-const LAGGING: LinkFaults = LinkFaults { latency_ms: 700, ..LinkFaults::NONE };
+const LAGGING: LinkFaults = LinkFaults::latency(700);
 
 pub(super) const ROUTING: Scenario = Scenario {
     name: "routing",
     summary: "routed commands take effect in one order, and continue when their primary fails",
-    nodes_default: 3,
-    nodes_min: 3,
-    evidence: &[],
-    script: |world, nodes| Box::pin(run(world, nodes, check_routing)),
+    ..Scenario::on(3, |world, nodes| Box::pin(run(world, nodes, check_routing)))
 };
 
 pub(super) const QUEUES: Scenario = Scenario {
@@ -108,7 +104,7 @@ async fn check_routing(cluster: &Cluster) -> Result<(), Failed> {
             registers.step(client).await?;
             counters.step(client).await
         };
-        faults::repeat_during(cluster, fault, "all", step).await?;
+        repeat_during(cluster, fault, "all", step).await?;
         registers.check();
         counters.check().await?;
     }
@@ -130,7 +126,7 @@ async fn run_tuned(
     tuning: Tuning,
     check: impl AsyncFnOnce(&Cluster) -> Result<(), Failed>,
 ) -> Figures {
-    let world = world.with_replicas(NonZeroU16::MIN.saturating_add(2));
+    let world = world.with_replicas(THREE_OWNERS);
     let mut rng = world.rng("routing");
     // With more nodes than replicas, each slot has its own primary.
     let nodes = if nodes == 3 && rng.random_ratio(1, 3) { rng.random_range(4..=5) } else { nodes };
@@ -143,6 +139,38 @@ async fn run_tuned(
     finish(&cluster, checked).await
 }
 
+/// The cluster on which episodes are played. Every member owns every key.
+#[derive(Clone)]
+struct Stage {
+    cluster: Cluster,
+    /// The number of nodes that start at once.
+    founders: usize,
+    needs_majority: bool,
+    /// The faults that all links have between the episodes.
+    links: LinkFaults,
+}
+
+impl Stage {
+    /// Configures the nodes, and draws the links and the clocks. Each steady clock is off by `rate_error`.
+    fn prepare(cluster: Cluster, needs_majority: bool, rate_error: f64, mut rng: SmallRng) -> Self {
+        if needs_majority {
+            cluster.configure(|_, builder| builder.partition(Partition::Majority).route(Route::All));
+        }
+        for node in 0..cluster.len() {
+            cluster.clock(node).set_steady_rate(1.0 + if rng.random() { rate_error } else { -rate_error });
+        }
+        let links = draw_conditions(&cluster, &mut rng);
+        Self { founders: cluster.len(), cluster, needs_majority, links }
+    }
+
+    /// Ends all partitions and delays.
+    fn mend_links(&self) {
+        self.cluster.join_sides();
+        self.cluster.world().network().heal();
+        self.cluster.world().network().set_faults(self.links);
+    }
+}
+
 /// Draws the links and the clocks of a healthy cluster. Returns the links' faults.
 fn draw_conditions(cluster: &Cluster, rng: &mut SmallRng) -> LinkFaults {
     let links = LinkFaults {
@@ -152,8 +180,7 @@ fn draw_conditions(cluster: &Cluster, rng: &mut SmallRng) -> LinkFaults {
         hold_back_ms_max: 30,
         ..LinkFaults::NONE
     };
-    cluster.world().parameter("links", links);
-    cluster.world().network().set_faults(links);
+    set_links(cluster.world(), links);
     if rng.random() {
         skew_clocks(cluster, rng);
     }
@@ -161,12 +188,8 @@ fn draw_conditions(cluster: &Cluster, rng: &mut SmallRng) -> LinkFaults {
 }
 
 async fn finish(cluster: &Cluster, checked: Result<(), Failed>) -> Figures {
-    if let Err(error) = checked {
-        cluster.violation("commands succeed in a healthy cluster", error.to_string());
-    }
-    let converged = cluster.converge(CONVERGENCE_BOUND).await;
-    cluster.end().await;
-    Figures { converged_after_s: converged.map(|took| took.as_secs_f64()), ..Figures::default() }
+    require_ok(cluster, checked, "commands succeed in a healthy cluster");
+    converge_and_end(cluster).await
 }
 
 /// Returns a key in the slot whose primary the faults strike.

@@ -1,8 +1,6 @@
 //! Uses a list as a queue of unique elements, and explains every loss and duplicate by the fault.
 
-use super::faults::{Disruption, repeat_during};
-use super::{SECOND, key_named};
-use crate::harness::prelude::*;
+use super::*;
 
 /// How long waiters sleep before elements arrive.
 const WAITERS_HEAD_START: Duration = Duration::from_millis(200);
@@ -21,23 +19,13 @@ enum Noticed {
     OnWakeUp,
 }
 
-/// When a command was sent, and when it was answered, if it was.
-#[derive(Debug, Clone, Copy)]
-struct Call {
-    sent: Instant,
-    answered: Option<Instant>,
+#[derive(Debug, Clone)]
+struct Pop {
+    /// Whether the element goes to the second list.
+    is_move: bool,
 }
 
-#[derive(Default)]
-struct QueueModel {
-    /// The push of each element, which is its index.
-    pushes: Vec<Call>,
-    /// The pops that returned each element.
-    deliveries: BTreeMap<usize, Vec<Call>>,
-    /// The elements that were moved to the second list.
-    moved: Vec<usize>,
-    unanswered_pops: usize,
-}
+type PopCall = Call<Pop, Option<usize>>;
 
 struct Queue<'a> {
     cluster: &'a Cluster,
@@ -45,7 +33,10 @@ struct Queue<'a> {
     key: String,
     moved_key: String,
     rng: RefCell<SmallRng>,
-    model: RefCell<QueueModel>,
+    /// The push of each element, which is its index.
+    pushes: History<()>,
+    /// The reply to a pop is its element.
+    pops: History<Pop, Option<usize>>,
 }
 
 pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
@@ -53,7 +44,8 @@ pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
     for fault in Disruption::draw(cluster) {
         let [key, moved_key] = ["queue", "moved"].map(|name| key_named(format_args!("{name}-{fault:?}")));
         let rng = RefCell::new(cluster.world().rng(&key));
-        let queue = Queue { cluster, fault, key, moved_key, rng, model: RefCell::default() };
+        let pushes = History::default();
+        let queue = Queue { cluster, fault, key, moved_key, rng, pushes, pops: History::default() };
         // Lists are routed under every setting.
         let period = repeat_during(cluster, fault, "local", async |client| queue.step(client).await).await?;
         queue.drain().await?;
@@ -74,61 +66,66 @@ pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
 
 impl Queue<'_> {
     async fn step(&self, client: &mut Client) -> Result<(), Failed> {
-        let (key, sent, kind) = (self.key.as_str(), Instant::now(), self.rng.borrow_mut().random_range(0..7));
+        let key = self.key.as_str();
+        let kind = self.rng.borrow_mut().random_range(0..7);
         let pop: &[&str] = match kind {
             0 => &["RPOP", key],
             1 => &["BRPOP", key, "0.2"],
             2 => &["BLMOVE", key, &self.moved_key, "RIGHT", "LEFT", "0.2"],
             _ => {
-                let element = self.model.borrow().pushes.len();
-                self.model.borrow_mut().pushes.push(Call { sent, answered: None });
-                client.call(&["LPUSH", key, &element.to_string()]).await?;
-                self.model.borrow_mut().pushes[element].answered = Some(Instant::now());
-                return Ok(());
+                let element = self.pushes.len().to_string();
+                let push = async { client.call(&["LPUSH", key, &element]).await.map(drop) };
+                return self.pushes.record((), push).await;
             }
         };
-        let outcome = client.call(pop).await;
-        let mut model = self.model.borrow_mut();
-        // After a crash, a pop that the successor has gets its reply.
-        model.unanswered_pops += usize::from(self.fault.deposes() && outcome == Err(Failed::Closed));
-        if let Some(element) = popped(outcome?)? {
-            model.deliveries.entry(element).or_default().push(Call { sent, answered: Some(Instant::now()) });
-            model.moved.extend((kind == 2).then_some(element));
+        let call = async { popped(client.call(pop).await?) };
+        self.pops.record(Pop { is_move: kind == 2 }, call).await.map(drop)
+    }
+
+    /// Returns the pops that returned each element, in the order of their replies.
+    fn deliveries(&self) -> BTreeMap<usize, Vec<PopCall>> {
+        let mut pops = self.pops.calls().clone();
+        pops.sort_by_key(|pop| pop.ended);
+        let mut deliveries = BTreeMap::<_, Vec<_>>::new();
+        for pop in pops {
+            if let Ok(Some(element)) = pop.outcome {
+                deliveries.entry(element).or_default().push(pop);
+            }
         }
-        Ok(())
+        deliveries
     }
 
     /// Counts the remaining elements as delivered.
     async fn drain(&self) -> Result<(), Failed> {
         for element in elements(self.cluster, &self.key).await? {
-            let call = Call { sent: Instant::now(), answered: Some(Instant::now()) };
-            self.model.borrow_mut().deliveries.entry(element).or_default().push(call);
+            self.pops.record(Pop { is_move: false }, async { Ok::<_, Failed>(Some(element)) }).await?;
         }
         Ok(())
     }
 
     fn check_losses(&self) {
-        let QueueModel { pushes, deliveries, unanswered_pops, .. } = &*self.model.borrow();
-        let is_lost =
-            |element: &usize| pushes[*element].answered.is_some() && !deliveries.contains_key(element);
+        let pushes = self.pushes.calls();
+        let deliveries = self.deliveries();
+        // After a crash, a pop that the successor has gets its reply.
+        let is_unanswered = |pop: &&PopCall| self.fault.deposes() && pop.outcome == Err(Failed::Closed);
+        let unanswered_pops = self.pops.calls().iter().filter(is_unanswered).count();
+        let is_lost = |element: &usize| pushes[*element].outcome.is_ok() && !deliveries.contains_key(element);
         let lost = Vec::from_iter((0..pushes.len()).filter(is_lost));
-        require(
-            self.cluster,
-            lost.len() <= *unanswered_pops,
-            "only an unanswered pop loses an element",
-            || format!("{:?}: {lost:?} after {unanswered_pops} unanswered pops", self.fault),
-        );
+        let rule = "only an unanswered pop loses an element";
+        require(self.cluster, lost.len() <= unanswered_pops, rule, || {
+            format!("{:?}: {lost:?} after {unanswered_pops} unanswered pops", self.fault)
+        });
     }
 
     /// Each side of a split may deliver an element that both have, until they have merged their states.
     fn check_duplicates(&self, (began, ended): (Instant, Instant)) {
-        let QueueModel { pushes, deliveries, .. } = &*self.model.borrow();
-        for (element, pops) in deliveries {
+        let pushes = self.pushes.calls();
+        for (element, pops) in &self.deliveries() {
             let is_explained = match (pushes.get(*element), &pops[..]) {
                 (Some(_), [_]) => true,
                 (Some(push), [first, second]) => {
-                    let both_had_it = push.sent <= began || second.answered >= Some(ended);
-                    self.fault.splits() && first.answered >= Some(began) && both_had_it
+                    let both_had_it = push.sent <= began || second.ended >= ended;
+                    self.fault.splits() && first.ended >= began && both_had_it
                 }
                 _ => false,
             };
@@ -144,28 +141,27 @@ impl Queue<'_> {
 
     async fn check_order(&self) -> Result<(), Failed> {
         let mut shown = elements(self.cluster, &self.moved_key).await?;
-        let QueueModel { pushes, deliveries, moved, .. } = &mut *self.model.borrow_mut();
         shown.sort_unstable();
-        moved.sort_unstable();
-        require(self.cluster, shown == *moved, "a moved element is in its destination", || {
-            format!("{shown:?} instead of {moved:?}")
-        });
-        let calls = deliveries.iter().filter_map(|(element, pops)| Some((pushes.get(*element)?, pops[0])));
-        let precedes = |one: &Call, other: &Call| one.answered.is_some_and(|answered| answered < other.sent);
+        let pushes = self.pushes.calls();
+        let deliveries = self.deliveries();
+        let moves = deliveries.values().flatten().filter(|pop| pop.is_move);
+        let moved = Vec::from_iter(moves.filter_map(|pop| pop.outcome.clone().ok()?));
+        let rule = "a moved element is in its destination";
+        ensure!(self.cluster, shown == moved, rule, "{shown:?} instead of {moved:?}");
+        let calls = deliveries.iter().filter_map(|(element, pops)| Some((pushes.get(*element)?, &pops[0])));
         for (push, pop) in calls.clone() {
-            let later =
-                calls.clone().find(|(other, its_pop)| precedes(push, other) && precedes(its_pop, &pop));
-            require(self.cluster, later.is_none(), "a queue delivers in order", || {
-                format!("{later:?} overtook {:?}", (push, pop))
+            let later = calls.clone().find(|(other, its_pop)| {
+                push.was_answered_before(other.sent) && its_pop.was_answered_before(pop.sent)
             });
+            let rule = "a queue delivers in order";
+            ensure!(self.cluster, later.is_none(), rule, "{later:?} overtook {:?}", (push, pop));
         }
         Ok(())
     }
 }
 
 async fn elements(cluster: &Cluster, key: &str) -> Result<Vec<usize>, Failed> {
-    let elements = call_once(cluster, 0, "all", &["LRANGE", key, "0", "-1"]).await?.items()?;
-    elements.into_iter().map(|element| Ok(element.number()? as usize)).collect()
+    call_once(cluster, 0, "all", &["LRANGE", key, "0", "-1"]).await?.indices()
 }
 
 /// Returns the element in the reply to a pop or a move.
@@ -194,9 +190,8 @@ async fn check_waiters(cluster: &Cluster, name: &str) -> Result<(), Failed> {
         pushed?;
         elements.sort_unstable();
         let is_served = elements == [Some(0), Some(1)] && took <= WAKE_BOUND;
-        require(cluster, is_served, "no waiter sleeps beside a list with elements", || {
-            format!("{key} at {}: {elements:?} after {took:?}", node_name(node))
-        });
+        let rule = "no waiter sleeps beside a list with elements";
+        ensure!(cluster, is_served, rule, "{key} at {}: {elements:?} after {took:?}", node_name(node));
     }
     Ok(())
 }

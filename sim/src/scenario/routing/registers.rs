@@ -1,9 +1,7 @@
 //! Checks that routed reads, writes and conditional writes are linearizable while there is one primary.
 
-use super::faults::Disruption;
-use super::key_named;
+use super::*;
 use crate::check::linearizable::{Histories, Step};
-use crate::harness::prelude::*;
 
 const KEYS: usize = 2;
 

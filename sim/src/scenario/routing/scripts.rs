@@ -1,9 +1,7 @@
 //! Checks that scripts are atomic, run at most once, and are found through every node.
 
 use super::counters::{Counters, Via};
-use super::faults::{Disruption, repeat_during};
-use super::key_named;
-use crate::harness::prelude::*;
+use super::*;
 
 /// Moves a random amount between two accounts, and returns it.
 const TRANSFER: &str = "local amount = math.random(1, 1000) \
@@ -18,11 +16,10 @@ pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
             counters.step(client).await?;
             let amount = client.call(&["EVAL", TRANSFER, "2", &from, &to]).await?.number()?;
             moved.set(moved.get() + amount);
-            let balances = client.call(&["MGET", &from, &to]).await?.items()?;
-            let balances = balances.into_iter().map(Reply::number).collect::<Result<Vec<_>, _>>()?;
+            let balances = client.call(&["MGET", &from, &to]).await?.numbers()?;
             // Sync merges the two keys of a deposed primary separately.
             let is_balanced = balances.iter().sum::<i64>() == 0 || fault.deposes();
-            require(cluster, is_balanced, "a script is atomic", || format!("{fault:?}: {balances:?}"));
+            ensure!(cluster, is_balanced, "a script is atomic", "{fault:?}: {balances:?}");
             Ok(())
         };
         repeat_during(cluster, fault, "all", step).await?;
@@ -38,16 +35,13 @@ async fn check_found(cluster: &Cluster, name: &str) -> Result<(), Failed> {
     for (loader, caller) in (0..cluster.len()).flat_map(|it| (0..cluster.len()).map(move |other| (it, other)))
     {
         let source = format!("return {loader} -- {name} for {caller}");
-        let digest = call_once(cluster, loader, "local", &["SCRIPT", "LOAD", &source]).await?.value()?;
-        let digest = String::from_utf8_lossy(&digest.unwrap_or_default()).into_owned();
+        let digest = call_once(cluster, loader, "local", &["SCRIPT", "LOAD", &source]).await?.text()?;
         let key = format!("{SEQUENTIAL_MARK}{caller}");
         let reply = call_once(cluster, caller, "local", &["EVALSHA", &digest, "1", &key]).await;
-        require(
-            cluster,
-            reply == Ok(Reply::Integer(loader as i64)),
-            "every node finds a loaded script",
-            || format!("from {} at {}: {reply:?}", node_name(loader), node_name(caller)),
-        );
+        let rule = "every node finds a loaded script";
+        require(cluster, reply == Ok(Reply::Integer(loader as i64)), rule, || {
+            format!("from {} at {}: {reply:?}", node_name(loader), node_name(caller))
+        });
     }
     Ok(())
 }

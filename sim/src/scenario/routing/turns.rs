@@ -1,8 +1,6 @@
 //! Blocks clients at every node, and checks who is served, and when.
 
-use super::faults::{await_one_primary, primary_of};
-use super::{SECOND, key_named};
-use crate::harness::prelude::*;
+use super::*;
 
 /// The time in which a blocked client gets its place.
 const HEAD_START: Duration = Duration::from_millis(400);
@@ -68,7 +66,6 @@ async fn check_race(
             word => word,
         }))
     }));
-    let commands = Vec::from_iter(commands.iter().map(Vec::as_slice));
     let mut waiter = Client::connect(cluster, waiting, "local").await?;
     let push = async {
         meanwhile.await;
@@ -103,9 +100,8 @@ async fn check_shares(cluster: &Cluster) -> Result<(), Failed> {
     };
     let (shares, produced) = join(work, produce).await;
     let shares = produced.and(shares)?;
-    require(cluster, shares.iter().all(|jobs| *jobs == ROUNDS), "workers take turns across nodes", || {
-        format!("{shares:?}")
-    });
+    let rule = "workers take turns across nodes";
+    ensure!(cluster, shares.iter().all(|jobs| *jobs == ROUNDS), rule, "{shares:?}");
     Ok(())
 }
 
@@ -130,7 +126,7 @@ async fn check_held_command(cluster: &Cluster) -> Result<(), Failed> {
     };
     let (worked, produced, took) = join3(try_join_all(workers), try_join_all(producers), read).await;
     let took = worked.and(produced).and(took)?;
-    require(cluster, took <= HEAD_START, "pushes do not starve other commands", || format!("{took:?}"));
+    ensure!(cluster, took <= HEAD_START, "pushes do not starve other commands", "{took:?}");
     Ok(())
 }
 
@@ -153,7 +149,7 @@ async fn check_idle_reader(cluster: &Cluster) -> Result<(), Failed> {
     };
     let (read, took) = join(readers, write).await;
     let took = read.and(took)?;
-    require(cluster, took <= HEAD_START, "an idle reader delays no writer", || format!("{took:?}"));
+    ensure!(cluster, took <= HEAD_START, "an idle reader delays no writer", "{took:?}");
     Ok(())
 }
 
@@ -174,9 +170,8 @@ async fn check_absent_waiter(cluster: &Cluster) -> Result<(), Failed> {
     let (_, (served, served_at), (pushed_at, pushed)) =
         join3(call_once(cluster, absent, "local", &pop), second, push).await;
     let (served, took) = (pushed.and(served)?, served_at - pushed_at);
-    require(cluster, has_job(&served) && took <= ABSENCE_BOUND, "an absent waiter loses its turn", || {
-        format!("{served:?} after {took:?}")
-    });
+    let rule = "an absent waiter loses its turn";
+    ensure!(cluster, has_job(&served) && took <= ABSENCE_BOUND, rule, "{served:?} after {took:?}");
     restart(cluster, absent).await;
     Ok(())
 }
@@ -199,9 +194,7 @@ async fn check_failover(cluster: &Cluster) -> Result<(), Failed> {
     }));
     let strike = async {
         sleep(HEAD_START).await;
-        if let Err(error) = cluster.stop(primary).await {
-            cluster.violation("a node stops", error.to_string());
-        }
+        require_ok(cluster, cluster.stop(primary).await, "a node stops");
         restart(cluster, primary).await;
         let crash = async {
             sleep(3 * SECOND).await;

@@ -1,12 +1,9 @@
 //! The writer's client, and a journal of its writes that shows what another node lacks.
 
-use std::convert::Infallible;
-
 use tokio::time::interval;
 
 use super::plan::{LinkPlan, WRITER};
-use super::{BACKGROUND_BYTES_PER_S, engine};
-use crate::harness::prelude::*;
+use super::*;
 
 /// A small key that is written only once.
 pub(super) const QUIET_KEY: &str = "quiet";
@@ -105,11 +102,9 @@ impl<'a> Load<'a> {
     }
 
     async fn send(&self, client: &mut Client, commands: &[Vec<String>]) -> Checked {
-        let writer = engine(self.cluster, WRITER)?;
+        let writer = self.cluster.try_engine(WRITER)?;
         for commands in commands.chunks(32) {
-            let words =
-                Vec::from_iter(commands.iter().map(|words| Vec::from_iter(words.iter().map(String::as_str))));
-            client.pipeline(&Vec::from_iter(words.iter().map(Vec::as_slice))).await?;
+            client.pipeline(commands).await?;
             self.journal.borrow_mut().extend(commands.iter().map(|words| Write {
                 key: words[1].clone(),
                 length: length(&writer, &words[1]),

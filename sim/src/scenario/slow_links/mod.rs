@@ -4,11 +4,6 @@
 mod load;
 mod plan;
 
-use std::convert::Infallible;
-use std::num::NonZeroU64;
-
-use futures_util::FutureExt;
-use rumour::MemberState;
 use serde_json::json;
 
 use crate::harness::prelude::*;
@@ -18,13 +13,10 @@ use plan::{LinkPlan, Situation, WRITER};
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "slow-links",
     summary: "a node behind slow, busy links receives what it lacks once, and as fast as the spare bandwidth allows",
-    nodes_default: 5,
-    nodes_min: 3,
     evidence: &[WRITE],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(5, |world, nodes| Box::pin(script(world, nodes))).down_to(3)
 };
 
-const SECOND: Duration = Duration::from_secs(1);
 /// The most that a repair may send, as a share of the missing bytes.
 const REPAIR_PERCENT: u64 = 130;
 /// The most that a small change of a large key may cost.
@@ -50,11 +42,10 @@ pub(super) async fn script(world: World, nodes: usize) -> Figures {
     let run = Run { cluster: &cluster, plan: &plan, load: Load::new(&cluster, &plan) };
     let took = run.check().await.inspect_err(|broken| world.violation(broken.rule, &broken.detail));
     cluster.heal();
-    cluster.end().await;
     Figures {
         acked_writes: run.load.writes() as u64,
         converged_after_s: took.ok().map(|took| took.as_secs_f64()),
-        ..Figures::default()
+        ..end(&cluster).await
     }
 }
 
@@ -90,7 +81,7 @@ impl Run<'_> {
         sleep(cluster.tuning().sync_interval * 3 / 2).await;
         cluster.converge(30 * SECOND).await;
 
-        let engine = engine(cluster, subject)?;
+        let engine = cluster.try_engine(subject)?;
         let live = load.bytes_since(first_live, &engine);
         let missing = load.bytes_since(first_missed, &engine) - live + self.outdated_string_bytes(&engine);
         let usual = live + overhead_per_s * (connected + healed.elapsed()).as_secs();
@@ -114,12 +105,8 @@ impl Run<'_> {
         self.bound("repair traffic is bounded by what was missing", "repair_bytes", repair, allowed);
         if plan.starts_empty() && near.len() > 1 && cluster.owners() == cluster.len() {
             let crossed = from_far.saturating_sub(usual);
-            self.bound(
-                "an empty node copies from its own zone",
-                "repair_bytes_between_zones",
-                crossed,
-                allowed - missing,
-            );
+            let rule = "an empty node copies from its own zone";
+            self.bound(rule, "repair_bytes_between_zones", crossed, allowed - missing);
         }
         Ok(took)
     }
@@ -127,10 +114,8 @@ impl Run<'_> {
     /// Starts the nodes, and creates the large keys before the bandwidth is limited.
     async fn prepare(&self) -> Checked {
         let Self { cluster, plan, load } = self;
-        let founders = Vec::from_iter(0..cluster.len() - usize::from(plan.situation == Situation::Join));
         plan.set_links(cluster, None);
-        start_each(cluster, &founders).await;
-        all_settled(cluster, &founders).await;
+        found(cluster, cluster.len() - usize::from(plan.situation == Situation::Join)).await;
         cluster.converge(60 * SECOND).await;
         load.create_keys().await?;
         sleep(5 * SECOND).await;
@@ -150,7 +135,7 @@ impl Run<'_> {
 
         let mut overhead = 0;
         for &node in nodes.iter().filter(|node| **node != WRITER) {
-            let written = load.bytes_since(first, &engine(cluster, node)?);
+            let written = load.bytes_since(first, &cluster.try_engine(node)?);
             overhead =
                 overhead.max((self.received(node, &nodes) - before[node]).saturating_sub(written) / STEADY_S);
         }
@@ -174,17 +159,11 @@ impl Run<'_> {
         }
         match plan.situation {
             Situation::Join => start(cluster, plan.subject()).await,
-            Situation::Restart => crash_for(cluster, plan.subject(), SECOND).await,
-            Situation::Pause => {
-                cluster.pause(plan.subject());
-                sleep(outage).await;
-                cluster.resume(plan.subject());
-            }
+            Situation::Restart => Fault::Crash(plan.subject()).lasting(cluster, SECOND).await,
+            Situation::Pause => Fault::Pause(plan.subject()).lasting(cluster, outage).await,
             Situation::Partition | Situation::Overflow | Situation::BrokenTransfer => {
                 let (near, far) = plan.sides();
-                cluster.cut(Cut::BothWays, &near, &far);
-                sleep(outage).await;
-                cluster.join_sides();
+                Fault::Partition(Cut::BothWays, near, far).lasting(cluster, outage).await;
             }
         }
         self.await_reconnection().await;
@@ -207,8 +186,8 @@ impl Run<'_> {
     async fn catch_up(&self, first_missed: usize, old_writes: usize) -> Result<Duration, Broken> {
         let Self { cluster, plan, load } = self;
         let started = Instant::now();
-        let writer = engine(cluster, WRITER)?;
-        let subject = engine(cluster, plan.subject())?;
+        let writer = cluster.try_engine(WRITER)?;
+        let subject = cluster.try_engine(plan.subject())?;
         let missing = load.bytes_since(first_missed, &writer) + self.outdated_string_bytes(&writer);
         // The time for which the link may be idle, while the backlog grows.
         let delay_s = match plan.situation {
@@ -243,23 +222,19 @@ impl Run<'_> {
         }
         let lags_ms = Vec::from_iter(positions.iter().map(|position| load.age(*position).as_millis() as u64));
         cluster.world().parameter("final_lags_ms", lags_ms);
-        self.bound(
-            "a link with spare capacity catches up",
-            "catch_up_s",
-            started.elapsed().as_secs(),
-            allowed_s,
-        );
+        let rule = "a link with spare capacity catches up";
+        self.bound(rule, "catch_up_s", started.elapsed().as_secs(), allowed_s);
         Ok(started.elapsed())
     }
 
     /// Checks that heartbeats and small reads cross the links during the repair. Reports only the first failure.
     async fn check_small_requests(&self) -> Result<Infallible, Broken> {
         let level = if self.plan.starts_empty() { Consistency::Quorum } else { Consistency::All };
-        let cache = self.cluster.cache(WRITER).ok_or(CacheError::Closed)?.with(level);
+        let cache = self.cluster.try_cache(WRITER)?.with(level);
         let mut slowest = Duration::ZERO;
         sleep(if self.plan.starts_empty() { RECONNECTION } else { SECOND }).await;
         let failure = loop {
-            let mut members = engine(self.cluster, WRITER)?.members().into_iter();
+            let mut members = self.cluster.try_engine(WRITER)?.members().into_iter();
             if let Some(member) = members.find(|member| member.state == MemberState::Down) {
                 break format!("{} counts as down", member.node);
             }
@@ -295,8 +270,4 @@ impl Run<'_> {
             format!("{:?}: {figure} is {measured}, allowed {allowed}", self.plan.situation)
         });
     }
-}
-
-fn engine(cluster: &Cluster, node: usize) -> Result<Engine, CacheError> {
-    cluster.engine(node).ok_or(CacheError::Closed)
 }

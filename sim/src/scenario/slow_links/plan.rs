@@ -1,7 +1,5 @@
 //! The cluster, links, load and situation that a seed draws.
 
-use std::num::NonZeroU64;
-
 use crate::harness::prelude::*;
 
 /// The node that takes all writes. It is alone in its zone, so it owns every key, and all its links are slow.
@@ -103,14 +101,14 @@ impl LinkPlan {
         }
         let world = self.owners.into_iter().fold(world.clone(), World::with_replicas);
         let cluster = Cluster::new(world, self.zones.len(), tuning, Writers::Anyone);
-        cluster.add_stores(|_, node| node);
+        cluster.stop_watching();
         cluster.place_in_zones(&self.zones);
         cluster
     }
 
     /// Gives the links between zones their delay, and this bandwidth.
     pub(super) fn set_links(&self, cluster: &Cluster, bandwidth: Option<NonZeroU64>) {
-        let faults = LinkFaults { latency_ms: self.latency_ms, ..LinkFaults::NONE };
+        let faults = LinkFaults::latency(self.latency_ms);
         let network = cluster.world().network();
         for from in 0..cluster.len() {
             for to in (0..cluster.len()).filter(|to| self.zones[*to] != self.zones[from]) {

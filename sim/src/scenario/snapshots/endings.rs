@@ -1,8 +1,7 @@
 //! The faults between a healthy cluster's snapshot and the crash of all nodes.
 
-use super::{KEPT, KEYS, Run, START_BOUND};
+use super::*;
 use crate::disk::WriteFault;
-use crate::harness::prelude::*;
 
 /// Consecutive seeds take these in turn.
 pub(super) const ENDINGS: [&str; 9] = [
@@ -66,7 +65,7 @@ impl Run {
         }
         for node in 0..self.cluster.len() {
             self.stop(node).await;
-            sleep(Duration::from_millis(self.rng.random_range(0..6_000))).await;
+            sleep(self.rng.millis(0..6_000)).await;
             if node == 1 && self.rng.random() {
                 // The remaining nodes take over the slots of the stopped ones.
                 sleep(2 * self.cluster.tuning().rebalance_after).await;
@@ -84,8 +83,7 @@ impl Run {
         };
         let restart = async {
             for node in 0..cluster.len() {
-                let _ = cluster.stop(node).await;
-                start(cluster, node).await;
+                Fault::Stop(node).briefly(cluster).await;
                 all_count(cluster, &cluster.running()).await;
             }
         };
@@ -126,16 +124,12 @@ impl Run {
         for node in (0..self.cluster.len()).rev() {
             if node == 0 {
                 let met = || self.cluster.engines().filter(|engine| engine.configuration().is_some()).count();
-                let until = Instant::now() + START_BOUND;
-                while met() <= 1 && Instant::now() < until {
-                    sleep(Duration::from_millis(1)).await;
-                }
+                poll_until(START_BOUND, Duration::from_millis(1), || met() > 1).await;
                 if self.rng.random() {
                     sleep(draw_delay(&mut self.rng, 3_000)).await;
                 }
             }
-            self.cluster.crash(node);
-            start(&self.cluster, node).await;
+            Fault::Crash(node).briefly(&self.cluster).await;
         }
         self.supervise().await;
         if let Some((_, states)) = self.confirmed.last() {
@@ -160,12 +154,8 @@ impl Run {
         cluster.cut(Cut::BothWays, &[survivor], &others);
         others.iter().for_each(|node| cluster.crash(*node));
         join_all(others.iter().map(|node| start(cluster, *node))).await;
-        let is_waiting = async || {
-            others
-                .iter()
-                .find(|node| !cluster.engine(**node).is_some_and(|engine| engine.is_serving()))
-                .map(|node| format!("n{node}"))
-        };
+        let is_waiting =
+            async || others.iter().copied().find(|node| !cluster.is_serving(*node)).map(node_name);
         eventually(cluster, "a majority starts from its snapshot", START_BOUND, is_waiting).await;
         write_all().await;
         sleep(Duration::from_secs(self.rng.random_range(2..80))).await;
@@ -185,9 +175,8 @@ impl Run {
         cluster.cut(Cut::BothWays, &[0], &cluster.running());
         let started = cluster.start_alone(0).await;
         sleep(Duration::from_secs(18)).await;
-        if cluster.engine(0).is_none_or(|engine| engine.is_serving()) {
-            cluster.violation("a lone node loads no snapshot", format!("{started:?}"));
-        }
+        let rule = "a lone node loads no snapshot";
+        ensure!(cluster, cluster.engine(0).is_some() && !cluster.is_serving(0), rule, "{started:?}");
         cluster.join_sides();
         all_count(cluster, &cluster.running()).await;
         // If the node had loaded the snapshot, its entries would spread by sync.

@@ -3,22 +3,15 @@
 
 mod endings;
 
-use std::num::NonZeroUsize;
-
-use rumour::snapshot::SnapshotSettings;
-
 use super::key_model::KeyModel;
-use crate::cluster::PARENT_PREFIX;
 use crate::harness::prelude::*;
 use endings::ENDINGS;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "snapshots",
     summary: "all nodes stop and restart from a snapshot taken during writes, partitions and disk faults",
-    nodes_default: 4,
-    nodes_min: 3,
     evidence: &[Evidence::new("a start from a snapshot", |report| report.figures.reads > 0)],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(4, |world, nodes| Box::pin(script(world, nodes))).down_to(3)
 };
 
 const KEPT: NonZeroUsize = NonZeroUsize::new(2).unwrap();
@@ -67,14 +60,12 @@ async fn script(world: World, nodes: usize) -> Figures {
     let mut run = Run { cluster, disks, model, confirmed: Vec::new(), hands_over, rng };
     // The third snapshot replaces the first.
     for _ in 0..if run.rng.random_ratio(1, 4) { 3 } else { 1 } {
-        if let Err(error) = run.snapshot(None).await {
-            world.violation("a healthy cluster takes a snapshot", error);
-        }
+        let taken = run.snapshot(None).await;
+        require_ok(&run.cluster, taken, "a healthy cluster takes a snapshot");
     }
     run.play(ending).await;
     let reads = run.crash_and_start(ending.starts_with("stopped")).await;
-    run.cluster.end().await;
-    Figures { reads, ..Figures::default() }
+    Figures { reads, ..end(&run.cluster).await }
 }
 
 impl Run {
@@ -89,7 +80,7 @@ impl Run {
         }
         let (slow, delay_ms) = (rng.random_range(1..cluster.len()), rng.random_range(0..300));
         for node in (1..cluster.len()).filter(|node| *node != slow) {
-            cluster.slow_down(slow, node, Some(LinkFaults { latency_ms: delay_ms, ..LinkFaults::NONE }));
+            cluster.slow_down(slow, node, Some(LinkFaults::latency(delay_ms)));
         }
         model.change_some(KEYS, 0, rng).await;
         let mut states = model.now();
@@ -124,9 +115,8 @@ impl Run {
         for node in
             nodes.iter().chain(nodes.choose(&mut self.rng).filter(|_| !are_clocks_back && !may_have_shrunk))
         {
-            cluster.crash(*node);
-            start(cluster, *node).await;
-            sleep(Duration::from_millis(self.rng.random_range(0..2_000))).await;
+            Fault::Crash(*node).briefly(cluster).await;
+            sleep(self.rng.millis(0..2_000)).await;
         }
         let has_started = self.supervise().await;
         if !may_have_shrunk && self.disks.iter().map(SimDisk::files).ne(files) {
@@ -160,13 +150,12 @@ impl Run {
     /// start after a disk has lost or torn a write.
     async fn supervise(&self) -> bool {
         let (cluster, until) = (&self.cluster, Instant::now() + START_BOUND);
-        let is_ready = |node| cluster.engine(node).is_some_and(|engine| engine.check_ready().is_ok());
+        let is_ready = |node| cluster.is_ready(node);
         while !(0..cluster.len()).all(is_ready) {
             for node in 0..cluster.len() {
                 match cluster.stopped_by_itself(node) {
                     Some(reason) if reason.ends_with("start it again") => {
-                        cluster.crash(node);
-                        start(cluster, node).await;
+                        Fault::Crash(node).briefly(cluster).await;
                     }
                     Some(reason)
                         if reason.contains("move its folder away")
@@ -199,10 +188,9 @@ impl Run {
     async fn check_clocks(&self) {
         let Some(cache) = self.cluster.cache(0) else { return };
         let written = cache.set("early", "").await;
-        if !matches!(written, Err(CacheError::BehindSnapshot { .. })) {
-            self.cluster
-                .violation("new timestamps are later than the loaded snapshot", format!("{written:?}"));
-        }
+        let is_refused = matches!(written, Err(CacheError::BehindSnapshot { .. }));
+        let rule = "new timestamps are later than the loaded snapshot";
+        ensure!(&self.cluster, is_refused, rule, "{written:?}");
         (0..self.cluster.len()).for_each(|node| self.cluster.jump_clock(node, CLOCKS_BACK_MS));
         sleep(Duration::from_secs(15)).await;
     }

@@ -4,8 +4,8 @@ use rumour::values::Kind;
 
 use super::plan::{Crowding, SwarmPlan};
 use super::setup::Setup;
-use crate::features::Feature;
 use crate::harness::prelude::*;
+use crate::workload::queued_rows;
 use crate::workload::{
     LockClients, Pressure, RowUser, TagClients, library_disagreement, start_function_client,
     start_interface_clients, start_reusers, start_routed_reusers,
@@ -22,7 +22,6 @@ const LIBRARIES_BOUND: Duration = Duration::from_secs(120);
 
 pub(super) struct Clients {
     pub(super) quorum: QuorumClients,
-    pub(super) settings: WorkloadSettings,
     pub(super) workload: Workload,
     pub(super) pressure: Option<Pressure>,
     pub(super) locks: Option<LockClients>,
@@ -65,7 +64,7 @@ impl Clients {
         }
         let rows = features.has(Feature::Sources).then(|| RowUser::new(cluster, setup.table.clone()));
         tasks.extend(rows.as_ref().map(RowUser::start));
-        Self { quorum, settings, workload, pressure, locks, tags, rows, tasks }
+        Self { quorum, workload, pressure, locks, tags, rows, tasks }
     }
 }
 
@@ -73,7 +72,7 @@ impl Clients {
 async fn take_snapshots(cluster: Cluster) {
     let mut rng = cluster.world().rng("snapshot requests");
     loop {
-        sleep(Duration::from_millis(rng.random_range(1_000..10_000))).await;
+        sleep(rng.millis(1_000..10_000)).await;
         let server = cluster.responsive().choose(&mut rng).copied().filter(|_| !cluster.clients_rest());
         let Some(node) = server else { continue };
         if let Some((engine, process)) = cluster.engine(node).zip(cluster.process(node)) {
@@ -101,8 +100,8 @@ pub(super) async fn check_libraries(cluster: &Cluster) {
 
 /// Checks that the source has every write, and that all nodes agree with it.
 pub(super) async fn check_rows(cluster: &Cluster, rows: &RowUser) {
-    eventually(cluster, "no write stays queued for a healthy source", SOURCE_BOUND, async || rows.queued())
-        .await;
+    let queued = async || queued_rows(cluster);
+    eventually(cluster, "no write stays queued for a healthy source", SOURCE_BOUND, queued).await;
     eventually(cluster, "the source receives the latest write", SOURCE_BOUND, async || rows.lost_write())
         .await;
     eventually(cluster, "the cache agrees with its source", SOURCE_BOUND, || rows.disagreement()).await;

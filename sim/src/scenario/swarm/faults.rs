@@ -2,10 +2,8 @@
 
 use rand::distr::Distribution;
 use rand::distr::weighted::WeightedIndex;
-use tokio::task::JoinHandle;
 
-use super::SwarmPlan;
-use crate::harness::prelude::*;
+use super::*;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -38,12 +36,15 @@ impl FaultKind {
 
     /// Returns whether this fault may start while `other` is in effect.
     fn may_meet(self, other: Self) -> bool {
-        let cuts = |fault| matches!(fault, Self::Cut | Self::OneWayCut);
         match other {
             Self::Join | Self::Clock => false,
             Self::Leave => !self.loses() && self != Self::Join,
-            _ => !(cuts(self) && cuts(other)),
+            _ => !(self.cuts() && other.cuts()),
         }
+    }
+
+    fn cuts(self) -> bool {
+        matches!(self, Self::Cut | Self::OneWayCut)
     }
 
     /// Returns whether this fault makes a node lose its memory.
@@ -79,24 +80,14 @@ impl Met {
     }
 }
 
-/// The action that ends a fault.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Undo {
-    Join,
-    Link(usize, usize),
-    WorkerLinks(usize),
-    Resume(usize),
-    Start(usize),
-}
-
 /// The scheduler of overlapping faults.
-pub(super) struct Faults<'a> {
+pub(super) struct Scheduler<'a> {
     cluster: &'a Cluster,
     plan: &'a SwarmPlan,
     /// The nodes that belong to the cluster, including those that will be restarted.
     members: BTreeSet<usize>,
     /// The ongoing faults, each with its end time.
-    ends: Vec<(Instant, FaultKind, Undo)>,
+    ends: Vec<(Instant, FaultKind, Fault)>,
     leaving: Option<JoinHandle<()>>,
     /// Whether the current partition is two-way and has no bridge node.
     is_cut_clean: bool,
@@ -104,7 +95,7 @@ pub(super) struct Faults<'a> {
     pub(super) met: Met,
 }
 
-impl<'a> Faults<'a> {
+impl<'a> Scheduler<'a> {
     pub(super) fn new(cluster: &'a Cluster, plan: &'a SwarmPlan, members: BTreeSet<usize>) -> Self {
         Self {
             cluster,
@@ -157,8 +148,8 @@ impl<'a> Faults<'a> {
             pass(self.cluster, first.unwrap_or(time).saturating_duration_since(Instant::now())).await;
             let Some(first) = first else { return };
             let over = self.ends.extract_if(.., |(end, ..)| *end <= first).collect::<Vec<_>>();
-            for (_, _, undo) in over {
-                self.undo(undo).await;
+            for (_, _, fault) in over {
+                fault.undo(self.cluster).await;
             }
         }
     }
@@ -167,9 +158,9 @@ impl<'a> Faults<'a> {
     pub(super) async fn end_most(&mut self, rng: &mut SmallRng) {
         // In a run with ambushes, an ambush has replaced the partition.
         let is_cut_clean = self.is_cut_clean && !self.plan.ambush;
-        let may_last = |undo| matches!(undo, Undo::Start(_)) || undo == Undo::Join && is_cut_clean;
-        let lasts = |(_, _, undo): &mut (_, _, Undo)| {
-            self.plan.is_reckless && may_last(*undo) && rng.random_ratio(3, 4)
+        let may_last = |kind: FaultKind| kind.loses() || kind.cuts() && is_cut_clean;
+        let lasts = |(_, kind, _): &mut (_, FaultKind, _)| {
+            self.plan.is_reckless && may_last(*kind) && rng.random_ratio(3, 4)
         };
         let lasting = self.ends.extract_if(.., lasts).collect();
         self.end_all().await;
@@ -177,9 +168,9 @@ impl<'a> Faults<'a> {
     }
 
     pub(super) async fn end_all(&mut self) {
-        let was_slow = self.is_under_way(|undo| matches!(undo, Undo::Link(..)));
-        for (_, _, undo) in std::mem::take(&mut self.ends) {
-            self.undo(undo).await;
+        let was_slow = self.is_under_way(|kind| kind == FaultKind::SlowLink);
+        for (_, _, fault) in std::mem::take(&mut self.ends) {
+            fault.undo(self.cluster).await;
         }
         if was_slow {
             // After a slow link, peers expect each other's messages at a low rate for a while.
@@ -188,31 +179,16 @@ impl<'a> Faults<'a> {
     }
 
     pub(super) async fn await_leaving(&mut self) {
-        if let Some(leaving) = self.leaving.take() {
-            // A panic in a task ends the whole run.
-            let _ = leaving.await;
-        }
+        await_tasks(self.leaving.take()).await;
     }
 
-    async fn undo(&self, undo: Undo) {
-        match undo {
-            Undo::Join => self.cluster.join_sides(),
-            Undo::Link(from, to) => self.cluster.slow_down(from, to, None),
-            Undo::WorkerLinks(worker) => self.cluster.restore_links(worker),
-            Undo::Resume(node) => self.cluster.resume(node),
-            Undo::Start(node) => start(self.cluster, node).await,
-        }
-    }
-
-    fn is_under_way(&self, test: impl Fn(Undo) -> bool) -> bool {
-        self.ends.iter().any(|(_, _, undo)| test(*undo))
+    fn is_under_way(&self, test: impl Fn(FaultKind) -> bool) -> bool {
+        self.ends.iter().any(|(_, kind, _)| test(*kind))
     }
 
     /// Returns whether another node may lose its memory while a majority of each key's owners keeps theirs.
     fn is_dispensable(&self, for_good: bool) -> bool {
-        let counts = |node: &&usize| {
-            self.cluster.engine(**node).is_some_and(|engine: Engine| engine.check_caught_up().is_ok())
-        };
+        let counts = |node: &&usize| self.cluster.is_caught_up(**node);
         // A node that left while it could not reach a majority is still an owner, as if it had crashed.
         let unreplaced = (0..self.cluster.len())
             .filter(|node| !self.members.contains(node) && self.cluster.is_listed(*node))
@@ -228,10 +204,7 @@ impl<'a> Faults<'a> {
     /// Returns whether a node may fail in a reckless run. The nodes that have forgotten the cluster must
     /// remain too few to found another one.
     fn leaves_a_cluster(&self, node: usize, for_good: bool) -> bool {
-        let remembers = |other: &usize| {
-            *other != node
-                && self.cluster.engine(*other).is_some_and(|engine| engine.configuration().is_some())
-        };
+        let remembers = |other: &usize| *other != node && self.cluster.configuration_at(*other).is_some();
         let remembering = self.members.iter().filter(|other| remembers(other)).count();
         !for_good && !self.is_leaving() && self.cluster.len() - remembering <= self.cluster.len() / 2
     }
@@ -243,7 +216,7 @@ impl<'a> Faults<'a> {
     /// Returns the current faults and conditions.
     fn present(&self) -> BTreeSet<String> {
         let mut present: BTreeSet<_> = self.ends.iter().map(|(_, fault, _)| format!("{fault:?}")).collect();
-        if self.leaving.as_ref().is_some_and(|leaving| !leaving.is_finished()) {
+        if self.is_leaving() {
             present.insert(format!("{:?}", FaultKind::Leave));
         }
         if slots_move(self.cluster) {
@@ -278,9 +251,9 @@ impl<'a> Faults<'a> {
             return false;
         }
         self.has_lost_memory |= loses_keys;
-        let undo = match fault {
+        let drawn = match fault {
             FaultKind::Cut | FaultKind::OneWayCut => {
-                if self.is_under_way(|undo| undo == Undo::Join) {
+                if self.is_under_way(FaultKind::cuts) {
                     return false;
                 }
                 let mut shuffled: Vec<usize> = self.cluster.all_nodes().collect();
@@ -290,52 +263,30 @@ impl<'a> Faults<'a> {
                 let cut = if fault == FaultKind::Cut { Cut::BothWays } else { Cut::OneWay };
                 let (left, right) =
                     if self.plan.breaks_links { (&left[..1], &right[..1]) } else { (left, &right[bridge..]) };
-                self.cluster.cut(cut, left, right);
                 self.is_cut_clean = fault == FaultKind::Cut && left.len() + right.len() == shuffled.len();
-                Undo::Join
+                Fault::Partition(cut, left.into(), right.into())
             }
             FaultKind::SlowLink => {
-                let Some(to) =
-                    running.iter().copied().filter(|to| *to != node).collect::<Vec<_>>().choose(rng).copied()
-                else {
-                    return false;
-                };
+                let others = Vec::from_iter(running.iter().copied().filter(|to| *to != node));
+                let Some(&to) = others.choose(rng) else { return false };
                 // Some messages are so late that their values may have been deleted and collected by then.
                 let longest_ms = if rng.random_ratio(1, 3) { 15_000 } else { 3_000 };
                 let latency_ms = rng.random_range(100..=longest_ms);
                 let faults = LinkFaults { latency_ms, jitter_ms: latency_ms / 4, ..LinkFaults::draw(rng) };
-                self.cluster.slow_down(node, to, Some(faults));
-                Undo::Link(node, to)
+                Fault::SlowLink { from: node, to, faults }
             }
             FaultKind::WorkerLinks => {
                 let worker = rng.random_range(self.cluster.workers());
                 let mut servers = self.cluster.running();
                 servers.shuffle(rng);
                 let reached = rng.random_range(0..=2).min(servers.len());
-                self.cluster.break_links(worker, &servers[reached..]);
-                Undo::WorkerLinks(worker)
+                Fault::WorkerLinks { worker, servers: servers.split_off(reached) }
             }
-            FaultKind::Stall => {
-                if self.plan.pauses {
-                    self.cluster.pause(node);
-                } else {
-                    self.cluster.stall(node);
-                }
-                Undo::Resume(node)
-            }
-            FaultKind::Crash => {
-                self.cluster.crash(node);
-                Undo::Start(node)
-            }
-            FaultKind::Stop => {
-                // Entries that the node fails to hand over may be lost. The ledger allows for that.
-                let _ = self.cluster.stop(node).await;
-                Undo::Start(node)
-            }
-            FaultKind::Leave if is_worker => {
-                let _ = self.cluster.leave(node).await;
-                Undo::Start(node)
-            }
+            FaultKind::Stall if self.plan.pauses => Fault::Pause(node),
+            FaultKind::Stall => Fault::Stall(node),
+            FaultKind::Crash => Fault::Crash(node),
+            FaultKind::Stop => Fault::Stop(node),
+            FaultKind::Leave if is_worker => Fault::Leave(node),
             FaultKind::Leave => {
                 self.members.remove(&node);
                 let cluster = self.cluster.clone();
@@ -354,7 +305,8 @@ impl<'a> Faults<'a> {
                 return true;
             }
         };
-        self.ends.push((end, fault, undo));
+        drawn.inject(self.cluster).await;
+        self.ends.push((end, fault, drawn));
         true
     }
 }

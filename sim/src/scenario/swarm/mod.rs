@@ -11,11 +11,10 @@ mod setup;
 
 use super::{EXERCISED, FEATURES, MET, eviction, slow_links};
 use crate::cluster::SEEDS;
-use crate::features::Feature;
 use crate::harness::prelude::*;
 use crate::workload::{LockClients, LockTally, Pressure, hot_keys};
 use clients::Clients;
-use faults::Faults;
+use faults::Scheduler;
 use plan::SwarmPlan;
 use probes::Selection;
 use setup::Setup;
@@ -23,10 +22,8 @@ use setup::Setup;
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "swarm",
     summary: "each seed chooses its own cluster, features, clients and mix of faults",
-    nodes_default: 7,
-    nodes_min: 3,
     evidence: &[WRITE, FORCED_TOMBSTONE],
-    script: |world, nodes| Box::pin(script(world, nodes)),
+    ..Scenario::on(7, |world, nodes| Box::pin(script(world, nodes))).down_to(3)
 };
 
 pub(super) const PROBES: Scenario = Scenario {
@@ -100,7 +97,7 @@ async fn start_workers(cluster: &Cluster, founders: usize) {
         let mut rng = cluster.world().rng(&format!("links of worker {worker}"));
         if rng.random() {
             let seed = rng.random_range(0..founders.min(SEEDS));
-            cluster.break_links(worker, &Vec::from_iter((0..cluster.len()).filter(|server| *server != seed)));
+            cluster.break_links(worker, &cluster.all_but(&[seed]));
         }
         start(cluster, worker).await;
     }
@@ -115,7 +112,7 @@ async fn strike_and_heal(
     rng: &mut SmallRng,
 ) -> u32 {
     let world = cluster.world();
-    let mut faults = Faults::new(cluster, plan, founders.into_iter().collect());
+    let mut faults = Scheduler::new(cluster, plan, founders.into_iter().collect());
     let ambush =
         plan.ambush.then(|| tokio::spawn(lie_in_ambush(cluster.clone(), world.rng("ambush"), plan.fault)));
     if plan.has_point_faults {
@@ -124,9 +121,7 @@ async fn strike_and_heal(
     let drawn = faults.strike(rng).await;
     cluster.stop_point_faults();
     if let Some(ambush) = ambush {
-        ambush.abort();
-        // The task only ends by being aborted.
-        let _ = ambush.await;
+        abort_tasks([ambush]).await;
         cluster.join_sides();
     }
     cluster.workers().for_each(|worker| cluster.restore_links(worker));
@@ -141,10 +136,7 @@ async fn strike_and_heal(
     faults.end_all().await;
     world.parameter(MET, &faults.met.0);
     // Restart these nodes, because a departed node stays listed for a long time.
-    let returning = (0..plan.nodes).filter(|node| cluster.has_started(*node));
-    for node in returning.filter(|node| !cluster.running().contains(node)) {
-        start(cluster, node).await;
-    }
+    start_each(cluster, &cluster.departed()).await;
     on_good_links(world, all_count(cluster, &cluster.running())).await;
     if plan.is_reckless {
         on_good_links(world, cluster.check_healing()).await;
@@ -170,7 +162,7 @@ async fn stop_lock_clients(cluster: &Cluster, clients: LockClients) -> LockTally
 
 /// Stops the clients, heals all faults and runs the final checks.
 async fn finish(cluster: &Cluster, plan: &SwarmPlan, clients: Clients) -> Figures {
-    let Clients { quorum, settings, workload, tags, rows, tasks, .. } = clients;
+    let Clients { quorum, workload, tags, rows, tasks, .. } = clients;
     let quorum = quorum.stop().await;
     for mut tasks in tasks {
         tasks.shutdown().await;
@@ -194,14 +186,14 @@ async fn finish(cluster: &Cluster, plan: &SwarmPlan, clients: Clients) -> Figure
         }
     };
     if plan.evicts() {
-        return Figures { quorum, ..eviction::finish(cluster, workload, settings, check_at_rest).await };
+        return Figures { quorum, ..eviction::finish(cluster, workload, check_at_rest).await };
     }
     let clock_error_max = Duration::from_millis(2 * CLOCK_MS_MAX.unsigned_abs());
-    let healed = heal(cluster, workload, settings, clock_error_max).await;
+    let healed = heal(cluster, workload, clock_error_max).await;
     if healed.converged.is_some() {
         check_at_rest().await;
     }
-    Figures { quorum, ..measure(cluster, &healed) }
+    Figures { quorum, ..healed.measure(cluster) }
 }
 
 /// Runs `check` on faultless links. The time for healing is bounded only there: on lossy links it depends on
@@ -215,7 +207,7 @@ async fn on_good_links(world: &World, check: impl Future) {
 /// Repeatedly partitions the nodes that know a new configuration from those that do not.
 async fn lie_in_ambush(cluster: Cluster, mut rng: SmallRng, longest: Duration) {
     loop {
-        sleep(Duration::from_millis(rng.random_range(1..=10))).await;
+        sleep(rng.millis(1..=10)).await;
         let (mut knowing, mut others) = cluster.by_knowledge();
         if others.is_empty() {
             continue;

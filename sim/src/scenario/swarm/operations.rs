@@ -1,11 +1,8 @@
 //! Planned operations on a healthy cluster. Each step must succeed, and the ledger then excuses no loss.
 
-use std::pin::pin;
-
 use rumour::NodeError;
 
 use crate::check::{Shown, is_sourced, show, shown_of};
-use crate::features::Feature;
 use crate::harness::prelude::*;
 
 /// Maximum time until the nodes of a healthy cluster are ready after a start.
@@ -23,10 +20,10 @@ pub(super) async fn deploy(cluster: &Cluster, rng: &mut SmallRng) {
     nodes.truncate(DEPLOYED_NODES_MAX);
     await_ready(cluster).await;
     for node in nodes {
-        pass(cluster, Duration::from_millis(rng.random_range(200..2_500))).await;
+        pass(cluster, rng.millis(200..2_500)).await;
         let exit = if rng.random_ratio(1, 4) { cluster.leave(node).await } else { cluster.stop(node).await };
         check_exit(cluster, node, &exit);
-        pass(cluster, Duration::from_millis(rng.random_range(0..1_000))).await;
+        pass(cluster, rng.millis(0..1_000)).await;
         start(cluster, node).await;
         await_ready(cluster).await;
     }
@@ -58,7 +55,7 @@ pub(super) async fn restart_from_snapshot(cluster: &Cluster) {
 }
 
 fn check_exit(cluster: &Cluster, node: usize, exit: &Result<(), NodeError>) {
-    require(cluster, exit.is_ok(), "a graceful exit succeeds", || format!("{}: {exit:?}", node_name(node)));
+    ensure!(cluster, exit.is_ok(), "a graceful exit succeeds", "{}: {exit:?}", node_name(node));
 }
 
 async fn await_ready(cluster: &Cluster) {

@@ -4,7 +4,7 @@ use rand::RngCore;
 
 use super::faults::FaultKind;
 use crate::cluster::SEEDS;
-use crate::features::{Feature, Features};
+use crate::features::Features;
 use crate::harness::prelude::*;
 use crate::workload::{QUORUM_KEYS, QuorumSettings};
 
@@ -170,8 +170,8 @@ impl SwarmPlan {
             },
             quorum_keys: QUORUM_KEYS,
             lasting: Duration::from_secs(rng.random_range(10..=90)),
-            calm: Duration::from_millis(rng.random_range(200..=8_000)),
-            fault: Duration::from_millis(rng.random_range(500..=30_000)),
+            calm: rng.millis(200..=8_000),
+            fault: rng.millis(500..=30_000),
             weights,
             ambush,
             rest: None,

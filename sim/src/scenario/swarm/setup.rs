@@ -1,12 +1,9 @@
 //! Creates the cluster of a swarm run, with the planned features turned on.
 
-use rumour::disk::DiskSettings;
-use rumour::snapshot::SnapshotSettings;
-use rumour::{NamespaceSettings, NodeBuilder, Partition, Route};
+use rumour::NodeBuilder;
 
 use super::plan::{Crowding, SwarmPlan, skip_draw};
-use crate::cluster::ROW_PREFIX;
-use crate::features::{Feature, Features};
+use crate::features::Features;
 use crate::harness::prelude::*;
 use crate::scenario::eviction;
 use crate::table::Table;

@@ -1,11 +1,9 @@
 //! A client that takes locks through the Rust API.
 
-use rumour::LockError;
 use rumour::locks::{Guard, LockRequest};
 
 use super::Context;
 use crate::check::locks::Grant;
-use crate::cluster::LEASE_LIMIT;
 use crate::harness::prelude::*;
 
 /// The prefix of the locks that no owner re-enters.
@@ -58,9 +56,7 @@ impl Locker {
         is_shared: bool,
     ) -> Result<Arc<Guard>, LockError> {
         let lease = LEASE_LIMIT.mul_f64(self.rng.random_range(0.1..=1.0));
-        let guard = Arc::new(
-            request.lease(lease).wait(Duration::from_millis(self.rng.random_range(0..8_000))).await?,
-        );
+        let guard = Arc::new(request.lease(lease).wait(self.rng.millis(0..8_000)).await?);
         let mut records = self.context.records.lock();
         records.tally.grants += 1;
         for name in names {
@@ -73,7 +69,7 @@ impl Locker {
     /// Holds a guard briefly, and sometimes for longer than its lease.
     async fn hold(&mut self, guard: &Guard) {
         let longest_ms = if self.rng.random_ratio(1, 12) { 8_000 } else { 200 };
-        if timeout(Duration::from_millis(self.rng.random_range(0..longest_ms)), guard.lost()).await.is_ok() {
+        if timeout(self.rng.millis(0..longest_ms), guard.lost()).await.is_ok() {
             self.context.records.lock().tally.lost += 1;
         }
     }
@@ -94,10 +90,10 @@ impl Locker {
             && !is_forgotten
             && leader.as_ref().map(|leader| leader.fence) != Some(guard.fence())
         {
-            self.context.check(Err((
+            self.context.cluster.violation(
                 "the holder of an election is its leader",
                 format!("{leader:?} and not {guard:?}"),
-            )));
+            );
         }
     }
 
@@ -110,12 +106,13 @@ impl Locker {
         else {
             return;
         };
-        sleep(Duration::from_millis(self.rng.random_range(0..500))).await;
+        sleep(self.rng.millis(0..500)).await;
         let (wait, began) =
             (self.context.records.lock().model.begin_wait(number, &first, &second), Instant::now());
         match self.acquire(owner.lock(second.clone()), std::slice::from_ref(&second), number, false).await {
             Ok(inner) if first == second && outer.is_held() && inner.fence() != outer.fence() => {
-                self.context.check(Err(("re-entry keeps its token", format!("{inner:?} within {outer:?}"))));
+                let detail = format!("{inner:?} within {outer:?}");
+                self.context.cluster.violation("re-entry keeps its token", detail);
             }
             Ok(inner) => self.hold(&inner).await,
             Err(LockError::Deadlock { cycle }) => {

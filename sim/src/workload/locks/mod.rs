@@ -3,12 +3,8 @@
 mod guards;
 mod strong_keys;
 
-use rumour::LockError;
-use tokio::task::JoinHandle;
-
 use crate::check::linearizable::Histories;
 use crate::check::locks::{Broken, LockModel, check_order};
-use crate::cluster::LEASE_LIMIT;
 use crate::harness::prelude::*;
 use guards::{Locker, PLAIN_PREFIX};
 use strong_keys::{Appended, StrongKeyUser};
@@ -59,7 +55,7 @@ struct Context {
 impl Context {
     fn check(&self, checked: Result<(), Broken>) {
         if let Err((rule, detail)) = checked {
-            self.cluster.world().violation(rule, detail);
+            self.cluster.violation(rule, detail);
         }
     }
 
@@ -75,7 +71,7 @@ impl Context {
             if let Some(cache) =
                 self.cluster.endpoints().choose(rng).and_then(|node| self.cluster.cache(*node))
             {
-                sleep(Duration::from_millis(rng.random_range(1..=pause_ms_max))).await;
+                sleep(rng.millis(1..=pause_ms_max)).await;
                 return cache;
             }
             sleep(SAMPLE_INTERVAL).await;
@@ -84,7 +80,7 @@ impl Context {
 
     async fn compare_voters(self) {
         loop {
-            for engine in self.cluster.running().into_iter().filter_map(|node| self.cluster.engine(node)) {
+            for engine in self.cluster.engines() {
                 let mut records = self.records.lock();
                 if let Some((position, token)) = engine.last_applied_lock_entry() {
                     self.check(records.model.applied(position, token));
@@ -149,7 +145,7 @@ impl LockClients {
             while let Err(error) = attempt().await {
                 if Instant::now() >= deadline {
                     let detail = format!("{}: {error}; {:?}", node_name(node), cache.engine().lock_status());
-                    return cluster.world().violation("a healed cluster grants locks", detail);
+                    return cluster.violation("a healed cluster grants locks", detail);
                 }
                 sleep(SAMPLE_INTERVAL).await;
             }
@@ -162,14 +158,10 @@ impl LockClients {
 
     /// Stops the clients, and checks the histories of the strong keys.
     pub(crate) async fn stop(self) -> LockTally {
-        self.tasks.iter().for_each(JoinHandle::abort);
-        for task in self.tasks {
-            // A client only ends by being aborted. A panic in a client ends the whole run.
-            let _ = task.await;
-        }
+        abort_tasks(self.tasks).await;
         let records = self.context.records.lock();
         if let Some(detail) = records.histories.violation() {
-            self.context.cluster.world().violation("strong keys are linearizable", detail);
+            self.context.cluster.violation("strong keys are linearizable", detail);
         }
         records.tally
     }

@@ -1,12 +1,11 @@
 //! A client that uses strong keys through a Redis connection, and as registers.
 
-use rumour::LockError;
 use rumour::internals::{LocalConnection, LocalServer};
 
 use super::Context;
 use crate::check::linearizable::Step;
 use crate::check::locks::{Grant, Validity};
-use crate::cluster::{CLOCK_RATE_ERROR, LEASE_LIMIT, STRONG_PREFIX};
+use crate::cluster::STRONG_PREFIX;
 use crate::harness::prelude::*;
 
 /// The number of operations after which the clients change keys, which bounds the search for a linearization.
@@ -73,7 +72,7 @@ impl StrongKeyUser {
                 if client.operate(&mut rng).await.is_err() {
                     break;
                 }
-                sleep(Duration::from_millis(rng.random_range(0..150))).await;
+                sleep(rng.millis(0..150)).await;
             }
         }
     }
@@ -138,10 +137,10 @@ impl StrongKeyUser {
                 Err(Failed::WithoutEffect)
             }
             Some(error) => {
-                self.context.check(Err((
+                self.context.cluster.violation(
                     "valid commands on strong keys are accepted",
                     format!("{commands:?}: {error}"),
-                )));
+                );
                 Err(Failed::Unconfirmed)
             }
         }
@@ -211,19 +210,19 @@ impl StrongKeyUser {
             confirmed.clone_from(words);
         }
         let value = bulk(&self.send(&format!("GET {key}")).await?);
+        let cluster = &self.context.cluster;
         let (log, mut words) = (text(value.as_ref()), BTreeSet::new());
         if let Some(twice) = log.split_terminator(',').find(|word| !words.insert(*word)) {
-            self.context
-                .check(Err(("a change takes effect at most once", format!("{twice} in {key}: {log}"))));
+            cluster.violation("a change takes effect at most once", format!("{twice} in {key}: {log}"));
         }
         if let Some(refused) = words.iter().find(|word| self.context.records.lock().refused.contains(**word))
         {
-            self.context.check(Err(("a refused change has no effect", format!("{refused} in {key}: {log}"))));
+            cluster.violation("a refused change has no effect", format!("{refused} in {key}: {log}"));
         }
         if let Some(lost) =
             confirmed.iter().find(|word| !words.contains(word.as_str())).filter(|_| self.is_same_era())
         {
-            self.context.check(Err(("confirmed changes remain", format!("{lost} in {key}: {log}"))));
+            cluster.violation("confirmed changes remain", format!("{lost} in {key}: {log}"));
         }
         Ok(())
     }

@@ -1,11 +1,8 @@
 //! Kills the primary while its members have different parts of its log.
 
-use std::num::NonZeroU64;
-
 use super::episode::{Episode, Moment};
 use super::history::Op;
-use super::{NOTICE_BOUND, PRIMARY, SERVICE_BOUND, SUCCESSOR, Stage, THIRD};
-use crate::harness::prelude::*;
+use super::*;
 
 pub(super) async fn check(stage: &Stage) -> Result<(), Failed> {
     if !stage.needs_majority {
@@ -17,8 +14,8 @@ pub(super) async fn check(stage: &Stage) -> Result<(), Failed> {
     }
     let (mut client, digest) = run_script(stage).await?;
     stage.episode("quick restart", restart_at_once).await?;
-    let replies = client.pipeline(&[&["MULTI"], &["EVALSHA", &digest, "0"], &["EXEC"]]).await;
-    require(&stage.cluster, replies.is_ok(), "a script survives its primary", || format!("{replies:?}"));
+    let replies = client.pipeline(&[vec!["MULTI"], vec!["EVALSHA", &digest, "0"], vec!["EXEC"]]).await;
+    ensure!(&stage.cluster, replies.is_ok(), "a script survives its primary", "{replies:?}");
     stage.episode("long replies", crash_after_long_replies).await?;
     stage.episode("lagging successor", crash_before_lagging_successor).await?;
     stage.episode("late unit", crash_with_units_in_flight).await
@@ -36,8 +33,8 @@ pub(super) async fn check_units(stage: &Stage) -> Result<(), Failed> {
 async fn run_script(stage: &Stage) -> Result<(Client, String), Failed> {
     const SOURCE: &str = "return redis.sha1hex(ARGV[1] or '')";
     let mut client = Client::connect(&stage.cluster, THIRD, "all").await?;
-    let digest = client.call(&["EVAL", SOURCE, "0", SOURCE]).await?.value()?.unwrap_or_default();
-    Ok((client, String::from_utf8_lossy(&digest).into_owned()))
+    let digest = client.call(&["EVAL", SOURCE, "0", SOURCE]).await?.text()?;
+    Ok((client, digest))
 }
 
 async fn crash_idle(episode: &Episode<'_>) {
@@ -90,8 +87,8 @@ async fn crash_before_lagging_successor(episode: &Episode<'_>) {
 /// The last units reach a member at about the time of the successor's claim, and no other node at all.
 async fn crash_with_units_in_flight(episode: &Episode<'_>) {
     let (cluster, latency_ms) = (episode.cluster, episode.draw(1_700..=3_000));
-    cluster.cut(Cut::OneWay, &[PRIMARY], &episode.all_but(&[PRIMARY, THIRD]));
-    cluster.slow_down(PRIMARY, THIRD, Some(LinkFaults { latency_ms, ..LinkFaults::NONE }));
+    cluster.cut(Cut::OneWay, &[PRIMARY], &episode.cluster.running_but(&[PRIMARY, THIRD]));
+    cluster.slow_down(PRIMARY, THIRD, Some(LinkFaults::latency(latency_ms)));
     [SUCCESSOR, THIRD].into_iter().for_each(|node| episode.burst(node));
     // No member lags yet, so none of these writes is answered.
     episode.sleep_ms(100..=100).await;
@@ -104,7 +101,7 @@ async fn crash_with_units_in_flight(episode: &Episode<'_>) {
 async fn crash_inside_unit(episode: &Episode<'_>) {
     let cluster = episode.cluster;
     episode.allow_lag();
-    for node in episode.all_but(&[PRIMARY]) {
+    for node in episode.cluster.running_but(&[PRIMARY]) {
         let bandwidth = NonZeroU64::new(episode.draw(150_000..=600_000));
         cluster.world().network().set_bandwidth(cluster.address(PRIMARY), cluster.address(node), bandwidth);
     }
@@ -118,7 +115,7 @@ async fn crash_inside_unit(episode: &Episode<'_>) {
 }
 
 async fn continue_without_primary(episode: &Episode<'_>, bound: Duration) {
-    let survivors = episode.all_but(&[PRIMARY]);
+    let survivors = episode.cluster.running_but(&[PRIMARY]);
     // These wait for the successor, and are the first commands that it executes.
     survivors.iter().for_each(|node| episode.burst(*node));
     episode.require_service(&survivors, bound).await;

@@ -3,12 +3,9 @@
 use futures_util::stream::{self, StreamExt};
 use tokio::sync::{Notify, mpsc};
 
-use super::history::{Call, Caller, Op};
+use super::history::{Caller, Op, OpCall};
 use super::rules::{Events, Review};
-use super::{NOTICE_BOUND, PRIMARY, Stage};
-use crate::harness::prelude::*;
-use crate::scenario::routing::faults::await_one_primary;
-use crate::scenario::routing::{CONVERGENCE_BOUND, SECOND};
+use super::*;
 
 const CLIENTS_PER_NODE: usize = 2;
 /// The elements that the queue starts with, so that pops and moves change it.
@@ -33,9 +30,9 @@ pub(super) enum Moment {
 
 pub(super) struct Episode<'a> {
     pub(super) cluster: &'a Cluster,
-    stage: &'a Stage,
+    pub(super) stage: &'a Stage,
     name: &'a str,
-    history: Caller,
+    caller: Caller,
     events: Cell<Events>,
     rng: RefCell<SmallRng>,
     /// The requests that get a connection of their own. `None` ends the episode.
@@ -58,7 +55,7 @@ impl Stage {
             cluster,
             stage: self,
             name,
-            history: Caller::new(name),
+            caller: Caller::new(name),
             events: Cell::default(),
             rng: RefCell::new(cluster.world().rng(name)),
             extra: RefCell::new(Some(extra)),
@@ -66,16 +63,16 @@ impl Stage {
             hurries_until: Cell::new(Instant::now()),
             rests: Cell::new(false),
         };
-        let (episode, history) = (&episode, &episode.history);
+        let (episode, caller) = (&episode, &episode.caller);
         // Nodes choose a primary only once a command is routed.
-        call_once(cluster, PRIMARY, "all", &["INCR", &history.key("probe")]).await?;
+        call_once(cluster, PRIMARY, "all", &["INCR", &caller.key("probe")]).await?;
         await_one_primary(cluster).await;
         let clients = join_all((0..cluster.len() * CLIENTS_PER_NODE).map(|client| episode.work(client)));
         let extra = stream::poll_fn(|context| requested.poll_recv(context)).for_each_concurrent(
             None,
             |(node, ops): Request| async move {
                 if let Some(mut client) = episode.connect(node).await {
-                    history.perform(&mut client, node, &ops).await;
+                    caller.perform(&mut client, node, &ops).await;
                 }
             },
         );
@@ -87,9 +84,8 @@ impl Stage {
         };
         join3(direct, extra, clients).await;
         cluster.converge(CONVERGENCE_BOUND).await;
-        Review { cluster, name, events: episode.events.get(), history, calls: history.calls.take() }
-            .check()
-            .await
+        let calls = std::mem::take(&mut *caller.history.calls());
+        Review { cluster, name, events: episode.events.get(), caller, calls }.check().await
     }
 }
 
@@ -107,12 +103,12 @@ impl Episode<'_> {
                 connection = self.connect(node).await;
             }
             if let Some(client) = connection.as_mut().filter(|_| !self.rests.get())
-                && !self.history.perform(client, node, &self.history.draw(&mut rng)).await
+                && !self.caller.perform(client, node, &self.caller.draw(&mut rng)).await
             {
                 connection = None;
             }
             let pause_ms = if Instant::now() < self.hurries_until.get() { 1..30 } else { 200..1_500 };
-            let _ = timeout(Duration::from_millis(rng.random_range(pause_ms)), self.hurried.notified()).await;
+            let _ = timeout(rng.millis(pause_ms), self.hurried.notified()).await;
         }
     }
 
@@ -122,7 +118,7 @@ impl Episode<'_> {
         sleep(HURRY).await;
         self.hurry();
         self.sleep_ms(50..=200).await;
-        let calls = self.history.calls.borrow();
+        let calls = self.caller.history.calls();
         let failed = calls.iter().find(|call| call.outcome.is_err());
         self.require(failed.is_none(), "commands succeed in a healthy cluster", || format!("{failed:?}"));
     }
@@ -130,15 +126,16 @@ impl Episode<'_> {
     async fn recover(&self) {
         let (cluster, running) = (self.cluster, self.cluster.running());
         self.rests.set(false);
-        self.mend_links();
+        self.stage.mend_links();
         running.iter().for_each(|node| cluster.resume(*node));
         self.hurry();
         let members = Vec::from_iter((0..cluster.len()).filter(|node| cluster.has_started(*node)));
-        for node in members.iter().filter(|node| !running.contains(node)) {
-            start(cluster, *node).await;
-        }
-        let is_serving = |node: &usize| cluster.engine(*node).is_some_and(|engine| engine.is_serving());
-        self.require_service(&Vec::from_iter(running.into_iter().filter(is_serving)), REPLY_BOUND).await;
+        start_each(cluster, &cluster.departed()).await;
+        self.require_service(
+            &Vec::from_iter(running.into_iter().filter(|node| cluster.is_serving(*node))),
+            REPLY_BOUND,
+        )
+        .await;
         all_settled(cluster, &members).await;
         await_one_primary(cluster).await;
         members.iter().for_each(|node| self.burst(*node));
@@ -146,7 +143,7 @@ impl Episode<'_> {
     }
 
     fn require(&self, holds: bool, rule: &str, detail: impl FnOnce() -> String) {
-        require(self.cluster, holds, rule, || format!("{}: {}", self.name, detail()));
+        ensure!(self.cluster, holds, rule, "{}: {}", self.name, detail());
     }
 
     pub(super) fn draw(&self, range: RangeInclusive<u64>) -> u64 {
@@ -155,17 +152,6 @@ impl Episode<'_> {
 
     pub(super) async fn sleep_ms(&self, range: RangeInclusive<u64>) {
         sleep(Duration::from_millis(self.draw(range))).await;
-    }
-
-    /// Returns the running nodes other than these.
-    pub(super) fn all_but(&self, nodes: &[usize]) -> Vec<usize> {
-        self.cluster.running().into_iter().filter(|node| !nodes.contains(node)).collect()
-    }
-
-    pub(super) fn mend_links(&self) {
-        self.cluster.join_sides();
-        self.cluster.world().network().heal();
-        self.cluster.world().network().set_faults(self.stage.links);
     }
 
     /// Makes the clients busy for a moment.
@@ -189,12 +175,12 @@ impl Episode<'_> {
 
     /// Sends an operation of each kind to a node.
     pub(super) fn burst(&self, node: usize) {
-        self.history.every_op().into_iter().for_each(|op| self.send(node, vec![op]));
+        self.caller.every_op().into_iter().for_each(|op| self.send(node, vec![op]));
     }
 
     /// Sends a burst to `receiver`, and pauses the primary at that moment of the burst.
     pub(super) async fn pause_primary(&self, moment: Moment, receiver: usize) {
-        let (cluster, key) = (self.cluster, self.history.key("total"));
+        let (cluster, key) = (self.cluster, self.caller.key("total"));
         let nodes = if moment == Moment::Replicated { cluster.running() } else { vec![PRIMARY] };
         let engines = Vec::from_iter(nodes.into_iter().filter_map(|node| cluster.engine(node)));
         let total_at = move |engine: &Engine| {
@@ -216,11 +202,8 @@ impl Episode<'_> {
 
     /// Checks a condition every millisecond until it holds.
     pub(super) async fn await_within(&self, bound: Duration, rule: &str, holds: impl Fn() -> bool) {
-        let deadline = Instant::now() + bound;
-        while !holds() && Instant::now() < deadline {
-            sleep(Duration::from_millis(1)).await;
-        }
-        self.require(holds(), rule, || format!("not within {bound:?}"));
+        let is_in_time = poll_until(bound, Duration::from_millis(1), holds).await;
+        self.require(is_in_time, rule, || format!("not within {bound:?}"));
     }
 
     /// Crashes the primary. The other nodes must be running, and able to reach the successor.
@@ -268,7 +251,7 @@ impl Episode<'_> {
 
     /// Waits until each of these nodes has answered a new write. Taking longer than `bound` is a violation.
     pub(super) async fn require_service(&self, nodes: &[usize], bound: Duration) {
-        let key = self.history.key("probe");
+        let key = self.caller.key("probe");
         let probe = async |node: usize| {
             let mut failure = None;
             let served = async {
@@ -298,8 +281,8 @@ impl Episode<'_> {
             nodes.iter().for_each(|node| self.burst(*node));
         }
         sleep(SECOND).await;
-        let calls = self.history.calls.borrow();
-        let is_forbidden = |call: &&Call| {
+        let calls = self.caller.history.calls();
+        let is_forbidden = |call: &&OpCall| {
             call.sent >= began && call.has_written()
                 || call.sent >= began + NOTICE_BOUND && call.outcome.is_ok()
         };

@@ -1,9 +1,6 @@
 //! Flushes a database at a primary whose links have just been cut, while its lease lasts and its logs are empty.
 
-use super::{PRIMARY, Stage};
-use crate::harness::prelude::*;
-use crate::scenario::routing::faults::await_one_primary;
-use crate::scenario::routing::{CONVERGENCE_BOUND, SECOND};
+use super::*;
 
 pub(super) async fn check(stage: &Stage) -> Result<(), Failed> {
     let (cluster, nodes) = (&stage.cluster, stage.cluster.running());
@@ -38,16 +35,13 @@ async fn flush_after_cut(
     let is_allowed = !stage.needs_majority || near.len() > far.len();
     let rule =
         if is_allowed { "a side that may continue answers a flush" } else { "a minority answers no flush" };
-    require(cluster, reply.is_ok() == is_allowed, rule, || {
-        format!("database {database} at {near:?}: {reply:?}")
-    });
+    ensure!(cluster, reply.is_ok() == is_allowed, rule, "database {database} at {near:?}: {reply:?}");
     if is_allowed {
         for node in near {
             let shown =
                 connect(cluster, *node, "local", database).await?.call(&["GET", &key]).await?.value()?;
-            require(cluster, shown.is_none(), "an answered flush has reached the connected members", || {
-                format!("database {database} at node {node} shows {shown:?}")
-            });
+            let rule = "an answered flush has reached the connected members";
+            ensure!(cluster, shown.is_none(), rule, "database {database} at node {node} shows {shown:?}");
         }
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! The operations of the clients, and the record of their outcomes.
 
+use super::*;
 use crate::check::linearizable::{Histories, Step};
-use crate::harness::prelude::*;
 
 /// Maximum time for an outcome, including the longest pause of a node.
 const OUTCOME_BOUND: Duration = Duration::from_secs(45);
@@ -38,17 +38,16 @@ pub(super) enum Op {
     Increment,
 }
 
-#[derive(Debug)]
-pub(super) struct Call {
+#[derive(Debug, Clone)]
+pub(super) struct Request {
     pub(super) number: usize,
     pub(super) op: Op,
     pub(super) node: usize,
-    pub(super) sent: Instant,
-    pub(super) ended: Instant,
-    pub(super) outcome: Result<Reply, Failed>,
 }
 
-impl Call {
+pub(super) type OpCall = Call<Request, Reply>;
+
+impl OpCall {
     /// Returns whether the reply says that the call has changed a key.
     pub(super) fn has_written(&self) -> bool {
         let is_read = matches!(self.op, Op::ReadMutex | Op::Compare);
@@ -56,12 +55,13 @@ impl Call {
     }
 }
 
+/// Sends the operations of all clients in one episode, and records them.
 #[derive(Default)]
 pub(super) struct Caller {
     /// Distinguishes the keys from those of other histories.
     name: String,
     /// The calls that have ended.
-    pub(super) calls: RefCell<Vec<Call>>,
+    pub(super) history: History<Request, Reply>,
     pub(super) mutex: RefCell<Histories>,
     sent: Cell<usize>,
     /// The highest lock that was granted.
@@ -110,9 +110,7 @@ impl Caller {
     pub(super) async fn perform(&self, client: &mut Client, node: usize, ops: &[Op]) -> bool {
         let first = self.sent.replace(self.sent.get() + ops.len()) + 1;
         let commands = Vec::from_iter((first..).zip(ops).map(|(number, op)| self.commands(*op, number)));
-        let words: Vec<Vec<&str>> =
-            commands.iter().flatten().map(|words| words.iter().map(String::as_str).collect()).collect();
-        let pipeline = Vec::from_iter(words.iter().map(Vec::as_slice));
+        let pipeline = commands.concat();
         let (sent, called) = (Instant::now(), self.mutex.borrow_mut().now());
         let outcomes = timeout(OUTCOME_BOUND, client.send(&pipeline)).await;
         let (mut outcomes, mut is_open) = (outcomes.unwrap_or_default().into_iter(), true);
@@ -122,46 +120,44 @@ impl Caller {
             let outcome =
                 outcome.unwrap_or_else(|| Err(Failed::Other(format!("nothing for {OUTCOME_BOUND:?}"))));
             is_open &= matches!(outcome, Ok(_) | Err(Failed::Unavailable(_)));
-            self.record(Call { number, op: *op, node, sent, ended: Instant::now(), outcome }, called);
+            let request = Request { number, op: *op, node };
+            self.record(Call { request, sent, ended: Instant::now(), outcome }, called);
         }
         is_open
     }
 
     fn commands(&self, op: Op, number: usize) -> Vec<Vec<String>> {
         let [mutex, queue, left, right] = ["mutex", "queue", "left", "right"].map(|name| self.key(name));
-        let (number, words) =
-            (number.to_string(), |words: &[&str]| Vec::from_iter(words.iter().map(|&it| it.to_owned())));
-        let add = |key: &str| words(&["HINCRBY", key, &number, &number]);
+        let add = |key: &str| format!("HINCRBY {key} {number} {number}");
+        let split = |command: &str| Vec::from_iter(command.split(' ').map(str::to_owned));
+        let transaction = |commands: &[String]| {
+            let commands = commands.iter().map(String::as_str);
+            ["MULTI"].into_iter().chain(commands).chain(["EXEC"]).map(split).collect()
+        };
         let command = match op {
-            Op::Lock(lock) => words(&["SET", &self.key(lock), &number, "NX"]),
-            Op::Acquire => words(&["SET", &mutex, &number, "NX"]),
-            Op::Release(holder) => words(&["DELEX", &mutex, "IFEQ", &holder.to_string()]),
-            Op::ReadMutex => words(&["GET", &mutex]),
-            Op::Push => words(&["LPUSH", &queue, &number]),
-            Op::Pop => words(&["RPOP", &queue]),
-            Op::Move => words(&["LMOVE", &queue, &self.key("moved"), "RIGHT", "LEFT"]),
+            Op::Lock(lock) => format!("SET {} {number} NX", self.key(lock)),
+            Op::Acquire => format!("SET {mutex} {number} NX"),
+            Op::Release(holder) => format!("DELEX {mutex} IFEQ {holder}"),
+            Op::ReadMutex => format!("GET {mutex}"),
+            Op::Push => format!("LPUSH {queue} {number}"),
+            Op::Pop => format!("RPOP {queue}"),
+            Op::Move => format!("LMOVE {queue} {} RIGHT LEFT", self.key("moved")),
             Op::Add => add(&self.key("added")),
             Op::Transaction { padding_bytes } => {
-                let pad = words(&["SET", &self.key("padding"), &incompressible(padding_bytes)]);
-                return vec![words(&["MULTI"]), add(&left), pad, add(&right), words(&["EXEC"])];
+                let pad = format!("SET {} {}", self.key("padding"), incompressible(padding_bytes));
+                return transaction(&[add(&left), pad, add(&right)]);
             }
             Op::Script { padding_bytes } => {
-                words(&["EVAL", SCRIPT, "2", &left, &right, &number, &padding_bytes.to_string()])
+                let arguments = split(&format!("2 {left} {right} {number} {padding_bytes}"));
+                return vec![[vec!["EVAL".to_owned(), SCRIPT.to_owned()], arguments].concat()];
             }
-            Op::Compare => {
-                return vec![
-                    words(&["MULTI"]),
-                    words(&["HLEN", &left]),
-                    words(&["HLEN", &right]),
-                    words(&["EXEC"]),
-                ];
-            }
-            Op::Increment => words(&["INCR", &self.key("total")]),
+            Op::Compare => return transaction(&[format!("HLEN {left}"), format!("HLEN {right}")]),
+            Op::Increment => format!("INCR {}", self.key("total")),
         };
-        vec![command]
+        vec![split(&command)]
     }
 
-    fn record(&self, call: Call, called: i64) {
+    fn record(&self, call: OpCall, called: i64) {
         let (value, is_done) =
             (|number: usize| Some(Bytes::from(number.to_string())), Some(call.has_written()));
         let step = match (call.op, &call.outcome) {
@@ -180,7 +176,7 @@ impl Caller {
             Op::ReadMutex => self.holder.set(number_in(&call.outcome).unwrap_or(self.holder.get())),
             _ => {}
         }
-        self.calls.borrow_mut().push(call);
+        self.history.calls().push(call);
     }
 }
 

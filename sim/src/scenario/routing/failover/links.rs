@@ -1,9 +1,7 @@
 //! Breaks one link, and then kills the primary or the node that relays around the link.
 
 use super::episode::Episode;
-use super::{PRIMARY, SERVICE_BOUND, SUCCESSOR, Stage, THIRD};
-use crate::harness::prelude::*;
-use crate::scenario::routing::SECOND;
+use super::*;
 
 /// What happens once the nodes have adapted to the broken link.
 #[derive(Debug, Clone, Copy)]

@@ -12,11 +12,7 @@ mod partitions;
 mod pauses;
 mod rules;
 
-use rumour::{Partition, Route};
-
-use super::{ROUTING, SECOND, draw_conditions, finish};
-use crate::cluster::CLOCK_RATE_ERROR;
-use crate::harness::prelude::*;
+use super::*;
 
 /// The primary of a healthy cluster, and the node that follows it in the order of candidates.
 const PRIMARY: usize = 0;
@@ -77,16 +73,6 @@ pub(in crate::scenario) const FLUSHES: Scenario = Scenario {
     ..ROUTING
 };
 
-/// A cluster in which every member owns every key.
-struct Stage {
-    cluster: Cluster,
-    /// The number of nodes that start at once.
-    founders: usize,
-    needs_majority: bool,
-    /// The faults that all links have between the episodes.
-    links: LinkFaults,
-}
-
 impl Stage {
     fn draw(world: World, nodes: usize, tuning: Tuning) -> Self {
         let nodes = if nodes == 3 && world.rng("size").random_ratio(1, 4) { 5 } else { nodes };
@@ -94,20 +80,12 @@ impl Stage {
     }
 
     fn new(world: World, (founders, nodes): (usize, usize), tuning: Tuning) -> Self {
-        let mut rng = world.rng("failover");
+        let rng = world.rng("failover");
         let needs_majority = world.seed() % 2 == 1;
         world.parameter("cluster_nodes", nodes);
         world.parameter("needs_majority", needs_majority);
         let cluster = Cluster::new(world, nodes, tuning, Writers::Anyone);
-        if needs_majority {
-            cluster.configure(|_, builder| builder.partition(Partition::Majority).route(Route::All));
-        }
-        for node in 0..nodes {
-            let error = if rng.random() { CLOCK_RATE_ERROR } else { -CLOCK_RATE_ERROR };
-            cluster.clock(node).set_steady_rate(1.0 + error);
-        }
-        let links = draw_conditions(&cluster, &mut rng);
-        Self { cluster, founders, needs_majority, links }
+        Self { founders, ..Self::prepare(cluster, needs_majority, CLOCK_RATE_ERROR, rng) }
     }
 
     /// Checks that the nodes send no more than an idle cluster does, as long as no command is routed.

@@ -1,9 +1,7 @@
 //! Partitions the cluster, also while a member restarts or the configuration changes.
 
 use super::episode::Episode;
-use super::{PRIMARY, SERVICE_BOUND, SUCCESSOR, Stage};
-use crate::harness::prelude::*;
-use crate::scenario::routing::CONVERGENCE_BOUND;
+use super::*;
 
 /// Enough nodes that a majority of the new members need not overlap a majority of the old ones.
 pub(super) const NEWCOMERS: usize = 2;
@@ -65,11 +63,10 @@ async fn grow(episode: &Episode<'_>, founders: usize) {
         engine.configuration().is_some_and(|known| known.members().len() == members)
     });
     start_each(cluster, &newcomers).await;
-    episode
-        .await_within(CONVERGENCE_BOUND, "a majority admits newcomers", || cluster.is_paused(SUCCESSOR))
-        .await;
+    let rule = "a majority admits newcomers";
+    episode.await_within(CONVERGENCE_BOUND, rule, || cluster.is_paused(SUCCESSOR)).await;
     let left = Vec::from_iter((0..founders / 2 + 2).filter(|node| *node != SUCCESSOR));
-    cluster.cut(Cut::BothWays, &left, &episode.all_but(&left));
+    cluster.cut(Cut::BothWays, &left, &episode.cluster.running_but(&left));
     cluster.resume(SUCCESSOR);
     for _ in 0..8 {
         probe_both_sides(episode, SUCCESSOR, PRIMARY).await;
@@ -91,7 +88,7 @@ async fn shrink(episode: &Episode<'_>) {
         for _ in 0..6 {
             probe_both_sides(episode, right[0], PRIMARY).await;
         }
-        episode.mend_links();
+        episode.stage.mend_links();
     };
     // The partition may keep the node from handing everything over.
     let (_, ()) = join(cluster.leave(nodes.len() - 1), split).await;

@@ -1,8 +1,7 @@
 //! Pauses the primary at each moment of a write, and pauses its successor.
 
 use super::episode::{Episode, Moment};
-use super::{NOTICE_BOUND, PRIMARY, SERVICE_BOUND, SUCCESSOR, Stage, THIRD};
-use crate::harness::prelude::*;
+use super::*;
 
 pub(super) async fn check(stage: &Stage) -> Result<(), Failed> {
     for moment in [Moment::Sent, Moment::Executed, Moment::Replicated] {
@@ -29,7 +28,7 @@ pub(super) async fn check(stage: &Stage) -> Result<(), Failed> {
 async fn pause_primary(episode: &Episode<'_>, moment: Moment, receiver: usize) {
     episode.allow_deposition();
     episode.pause_primary(moment, receiver).await;
-    episode.require_service(&episode.all_but(&[PRIMARY]), SERVICE_BOUND).await;
+    episode.require_service(&episode.cluster.running_but(&[PRIMARY]), SERVICE_BOUND).await;
     episode.burst(SUCCESSOR);
     episode.sleep_ms(if episode.draw(0..=1) == 0 { 20..=300 } else { 300..=16_000 }).await;
     resume(episode, PRIMARY).await;
@@ -47,7 +46,7 @@ async fn pause_member(episode: &Episode<'_>, node: usize) {
     episode.burst(node);
     episode.sleep_ms(0..=20).await;
     episode.cluster.pause(node);
-    let others = episode.all_but(&[node]);
+    let others = episode.cluster.running_but(&[node]);
     // After the longer pauses, the node finds itself without any connection.
     let pause = episode.sleep_ms(if node == THIRD { 12_000..=20_000 } else { 1_000..=12_000 });
     join(episode.require_service(&others, NOTICE_BOUND), pause).await;
@@ -61,7 +60,7 @@ async fn outlast_primary(episode: &Episode<'_>) {
     episode.cluster.pause(SUCCESSOR);
     episode.sleep_ms(500..=5_000).await;
     episode.cluster.crash(PRIMARY);
-    episode.require_service(&episode.all_but(&[SUCCESSOR]), SERVICE_BOUND).await;
+    episode.require_service(&episode.cluster.running_but(&[SUCCESSOR]), SERVICE_BOUND).await;
     episode.burst(THIRD);
     episode.sleep_ms(100..=5_000).await;
     resume(episode, SUCCESSOR).await;

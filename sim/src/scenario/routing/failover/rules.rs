@@ -1,8 +1,7 @@
 //! The promises of routing, as rules for the history and the final state of an episode.
 
-use super::PRIMARY;
-use super::history::{Call, Caller, Op, number_in};
-use crate::harness::prelude::*;
+use super::history::{Caller, Op, OpCall, number_in};
+use super::*;
 
 /// The size up to which a reply must survive its primary.
 const RECEIPT_BYTES: usize = 64 * 1024;
@@ -25,8 +24,8 @@ pub(super) struct Review<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) name: &'a str,
     pub(super) events: Events,
-    pub(super) history: &'a Caller,
-    pub(super) calls: Vec<Call>,
+    pub(super) caller: &'a Caller,
+    pub(super) calls: Vec<OpCall>,
 }
 
 impl Review<'_> {
@@ -38,7 +37,7 @@ impl Review<'_> {
         if !self.events.split && !self.events.lagged {
             self.check_locks(&mut reader).await?;
             self.check_totals();
-            self.forbid("routed commands are linearizable", self.history.mutex.borrow().violation());
+            self.forbid("routed commands are linearizable", self.caller.mutex.borrow().violation());
         }
         Ok(())
     }
@@ -49,20 +48,20 @@ impl Review<'_> {
         }
     }
 
-    fn calls_of(&self, op: Op) -> impl Iterator<Item = &Call> + Clone {
+    fn calls_of(&self, op: Op) -> impl Iterator<Item = &OpCall> + Clone {
         self.calls.iter().filter(move |call| call.op == op)
     }
 
     /// Returns whether a call that got no reply may have taken effect. If the successor had a write of a dead primary,
     /// a client of another node would have got its reply.
-    fn is_in_doubt(&self, call: &Call) -> bool {
+    fn is_in_doubt(&self, call: &OpCall) -> bool {
         let fits = !matches!(call.op, Op::Script { padding_bytes } if padding_bytes >= RECEIPT_BYTES);
         let is_owed = fits && call.node != PRIMARY && self.events.died.is_some_and(|died| call.ended >= died);
         call.outcome == Err(Failed::Closed) && !is_owed
     }
 
     fn check_replies(&self) {
-        let is_real = |call: &Call, reply: &Reply| {
+        let is_real = |call: &OpCall, reply: &Reply| {
             let added = || Reply::Integer(call.number as i64);
             match call.op {
                 Op::Lock(_) | Op::Acquire => matches!(reply, Reply::Status | Reply::Bulk(None)),
@@ -84,8 +83,7 @@ impl Review<'_> {
         });
         self.forbid("a command gets its real reply, a refusal or a closed connection", wrong);
         // Sync merges the keys of two primaries one by one.
-        let is_torn =
-            |call: &&Call| matches!(&call.outcome, Ok(Reply::Array(sizes)) if sizes.first() != sizes.last());
+        let is_torn = |call: &&OpCall| matches!(&call.outcome, Ok(Reply::Array(sizes)) if sizes.first() != sizes.last());
         let torn = self.calls_of(Op::Compare).find(is_torn).filter(|_| !self.events.deposed);
         self.forbid("a transaction shows whole or not at all", torn);
     }
@@ -93,7 +91,7 @@ impl Review<'_> {
     async fn check_fields(&self, reader: &mut Client) -> Result<(), Failed> {
         let mut hashes = Vec::new();
         for name in ["added", "left", "right"] {
-            let pairs = numbers(reader.call(&["HGETALL", &self.history.key(name)]).await?)?;
+            let pairs = reader.call(&["HGETALL", &self.caller.key(name)]).await?.indices()?;
             hashes.push(BTreeMap::from_iter(pairs.chunks_exact(2).map(|pair| (pair[0], pair[1]))));
         }
         for call in &self.calls {
@@ -117,12 +115,10 @@ impl Review<'_> {
     }
 
     async fn check_lists(&self, reader: &mut Client) -> Result<(), Failed> {
-        let queued = numbers(reader.call(&["LRANGE", &self.history.key("queue"), "0", "-1"]).await?)?;
-        let moved = numbers(reader.call(&["LRANGE", &self.history.key("moved"), "0", "-1"]).await?)?;
-        self.forbid(
-            "a move survives whole or not at all",
-            queued.iter().find(|element| moved.contains(element)),
-        );
+        let queued = reader.call(&["LRANGE", &self.caller.key("queue"), "0", "-1"]).await?.indices()?;
+        let moved = reader.call(&["LRANGE", &self.caller.key("moved"), "0", "-1"]).await?.indices()?;
+        let rule = "a move survives whole or not at all";
+        self.forbid(rule, queued.iter().find(|element| moved.contains(element)));
         if self.events.lagged {
             return Ok(());
         }
@@ -149,10 +145,8 @@ impl Review<'_> {
         let (copies, late) = (repeats(places()), if self.events.deposed { in_doubt(Op::Move) } else { 0 });
         self.forbid("an element is in one place", (copies.len() > late).then_some(copies));
         let unanswered = moved.len().saturating_sub(answered_moves.len());
-        self.forbid(
-            "a write that survives gets its reply",
-            (unanswered > in_doubt(Op::Move)).then_some(moved),
-        );
+        let rule = "a write that survives gets its reply";
+        self.forbid(rule, (unanswered > in_doubt(Op::Move)).then_some(moved));
         Ok(())
     }
 
@@ -164,11 +158,9 @@ impl Review<'_> {
             }
         }
         for (lock, call) in holders {
-            let stored = number_in(&reader.call(&["GET", &self.history.key(lock)]).await);
-            self.forbid(
-                "a granted lock keeps its holder",
-                (stored != Some(call.number)).then_some((stored, call)),
-            );
+            let stored = number_in(&reader.call(&["GET", &self.caller.key(lock)]).await);
+            let rule = "a granted lock keeps its holder";
+            self.forbid(rule, (stored != Some(call.number)).then_some((stored, call)));
         }
         Ok(())
     }
@@ -177,7 +169,7 @@ impl Review<'_> {
     fn check_totals(&self) {
         let totals = self.calls_of(Op::Increment).filter_map(|call| Some((number_in(&call.outcome)?, call)));
         let stale = totals.clone().find_map(|(total, call)| {
-            let contradicts = |&(other_total, other): &(usize, &Call)| {
+            let contradicts = |&(other_total, other): &(usize, &OpCall)| {
                 other.number != call.number
                     && (other_total == total || other_total > total && other.ended < call.sent)
             };
@@ -185,10 +177,6 @@ impl Review<'_> {
         });
         self.forbid("no command is answered from old data", stale);
     }
-}
-
-fn numbers(array: Reply) -> Result<Vec<usize>, Failed> {
-    array.items()?.into_iter().map(|item| Ok(item.number()? as usize)).collect()
 }
 
 /// Returns each further occurrence of an element.

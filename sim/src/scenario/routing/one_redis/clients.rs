@@ -1,14 +1,12 @@
 //! Redis clients that time out, close their connection and continue at another node.
 
 use futures_util::future::LocalBoxFuture;
-use rumour::internals::{LocalConnection, LocalServer};
 use tokio::sync::mpsc;
 use tokio::time::timeout_at;
 
 use super::history::{DeadlineHistory, Key, Outcome, Time};
 use super::model::{Kind, Op, numbers_in};
-use crate::harness::prelude::*;
-use crate::process::SimProcess;
+use super::*;
 
 const KEYS_PER_KIND: usize = 4;
 /// Clients stop writing a key with this many writes in doubt, because the check tries all their orders.
@@ -27,12 +25,6 @@ pub(super) struct Clients {
     rng: RefCell<SmallRng>,
     abandoned: mpsc::UnboundedSender<Abandoned>,
     pub(super) is_done: Cell<bool>,
-}
-
-struct Connection {
-    node: usize,
-    server: LocalConnection,
-    process: SimProcess,
 }
 
 impl Clients {
@@ -59,10 +51,10 @@ impl Clients {
         while !self.is_done.get() {
             if let Some(open) = connection.take() {
                 let (key, op) = self.draw_command(&mut rng);
-                let patience = Duration::from_millis(rng.random_range(500..6_000));
-                connection = self.call(open, key, op, patience).await;
+                let patience = rng.millis(500..6_000);
+                connection = self.call(node, open, key, op, patience).await;
             }
-            sleep(Duration::from_millis(rng.random_range(1..800))).await;
+            sleep(rng.millis(1..800)).await;
             // Without the random moves, no client would return to a node that has recovered.
             if connection.is_none() || rng.random_ratio(1, 10) {
                 node = (node + rng.random_range(1..nodes)) % nodes;
@@ -99,31 +91,30 @@ impl Clients {
         !join_all(calls).await.contains(&false)
     }
 
-    fn connect(&self, node: usize) -> Option<Box<Connection>> {
-        let server = LocalServer::new(self.cluster.engine(node)?).connect();
-        Some(Box::new(Connection { node, server, process: self.cluster.process(node)? }))
+    fn connect(&self, node: usize) -> Option<Client> {
+        Client::open(&self.cluster, node, Consistency::One)
     }
 
     async fn call_once(&self, node: usize, key: Key, op: Op, patience: Duration) -> bool {
         let Some(connection) = self.connect(node) else { return false };
-        self.call(connection, key, op, patience).await.is_some()
+        self.call(node, connection, key, op, patience).await.is_some()
     }
 
     /// Sends a command, and records it. Returns the connection if the command was answered.
     async fn call(
         &self,
-        connection: Box<Connection>,
+        node: usize,
+        client: Client,
         key: Key,
         op: Op,
         patience: Duration,
-    ) -> Option<Box<Connection>> {
+    ) -> Option<Client> {
         let trace = self.cluster.world().trace();
-        let node = connection.node;
-        let request = op.encode(&format!("{SEQUENTIAL_MARK}{}:{key}", self.name));
+        let command = op.command(&format!("{SEQUENTIAL_MARK}{}:{key}", self.name));
         let index = self.history.borrow_mut().begin(node, key, op, trace.elapsed_ms());
 
         let leaves = Instant::now() + patience;
-        let mut exchange = Box::pin(connection.exchange(request, leaves));
+        let mut exchange = Box::pin(exchange(client, command, leaves));
         let result = timeout_at(leaves, &mut exchange).await;
         let (outcome, connection) = match result {
             Ok(Ok((reply, connection))) => (Outcome::Answered(reply), Some(connection)),
@@ -149,21 +140,18 @@ impl Clients {
     }
 }
 
-impl Connection {
-    /// Runs the node's side of one request, whose client closes the connection at `leaves`.
-    async fn exchange(
-        mut self: Box<Self>,
-        request: Vec<u8>,
-        leaves: Instant,
-    ) -> Result<(Vec<i64>, Box<Self>), Failed> {
-        let has_left = move || async move {
-            // A closed socket shows at the first poll, which a timer does not guarantee.
-            if Instant::now() < leaves {
-                sleep_until(leaves).await;
-            }
-        };
-        let replies = self.process.serve(self.server.exchange_until(&request, has_left)).await;
-        let reply = parse_reply(&mut replies.flatten().unwrap_or_default())?;
-        Ok((numbers_in(reply)?, self))
-    }
+/// Runs the node's side of one command, whose client closes the connection at `leaves`.
+async fn exchange(
+    mut client: Client,
+    command: Vec<String>,
+    leaves: Instant,
+) -> Result<(Vec<i64>, Client), Failed> {
+    let has_left = move || async move {
+        // A closed socket shows at the first poll, which a timer does not guarantee.
+        if Instant::now() < leaves {
+            sleep_until(leaves).await;
+        }
+    };
+    let reply = client.call_until(&command, has_left).await?.ok_or(Failed::Closed)?;
+    Ok((numbers_in(reply)?, client))
 }

@@ -1,9 +1,7 @@
 //! Slows down the links of one node or of all, and checks how quickly writes are answered.
 
-use super::Stage;
 use super::episode::{Episode, POLL, SERVICE_BOUND};
-use crate::harness::prelude::*;
-use crate::scenario::routing::SECOND;
+use super::*;
 
 /// The longest round trip between all nodes at which the cluster must answer.
 const SERVED_MS_MAX: u64 = 1_500;
@@ -16,21 +14,18 @@ const QUICK: Duration = Duration::from_millis(550);
 const PROBES: usize = 5;
 
 pub(super) async fn check(stage: &Stage) {
-    stage.episode("slow follower", slow_follower).await;
-    stage.episode("slow primary", slow_node).await;
-    stage.episode("slow cluster", slow_cluster).await;
-    stage.episode("very slow cluster", very_slow_cluster).await;
+    stage.play("slow follower", slow_follower).await;
+    stage.play("slow primary", slow_node).await;
+    stage.play("slow cluster", slow_cluster).await;
+    stage.play("very slow cluster", very_slow_cluster).await;
 }
 
 /// Gives all links of `nodes` one round trip from a range, and returns it.
 pub(super) fn slow_down(episode: &Episode, nodes: &[usize], round_trip_ms: RangeInclusive<u64>) -> Duration {
     let latency_ms = episode.draw(round_trip_ms) / 2;
-    let faults = Some(LinkFaults { latency_ms, ..LinkFaults::NONE });
+    let faults = Some(LinkFaults::latency(latency_ms));
     for &node in nodes {
-        for other in episode.all_but(&[node]) {
-            episode.cluster.slow_down(node, other, faults);
-            episode.cluster.slow_down(other, node, faults);
-        }
+        episode.cluster.slow_down_both_ways(node, &episode.cluster.all_but(&[node]), faults);
     }
     let world = episode.cluster.world();
     let name = format!("round_trip_ms of {nodes:?} from {} ms", world.trace().elapsed_ms());
@@ -40,7 +35,7 @@ pub(super) fn slow_down(episode: &Episode, nodes: &[usize], round_trip_ms: Range
 
 async fn slow_follower(episode: &Episode, primary: usize) {
     episode.lasting_primary.set(Some(primary));
-    slow_node(episode, episode.choose(&episode.all_but(&[primary]))).await;
+    slow_node(episode, episode.choose(&episode.cluster.all_but(&[primary]))).await;
 }
 
 async fn slow_node(episode: &Episode, node: usize) {
@@ -50,7 +45,7 @@ async fn slow_node(episode: &Episode, node: usize) {
     sleep(SERVICE_BOUND).await;
 
     let bound = if round_trip < SLOW { QUICK + 3 * round_trip } else { QUICK };
-    let majority = episode.all_but(&[node]);
+    let majority = episode.cluster.all_but(&[node]);
     require_replies(episode, &majority, bound, "a fast majority answers quickly").await;
     if round_trip >= SLOW && episode.lasting_primary.get().is_none() {
         episode.lasting_primary.set(episode.primary_at(majority[0]));
@@ -58,7 +53,7 @@ async fn slow_node(episode: &Episode, node: usize) {
 }
 
 async fn slow_cluster(episode: &Episode, _primary: usize) {
-    let everyone = episode.all_but(&[]);
+    let everyone = episode.cluster.all_but(&[]);
     let shortest_ms = episode.choose(&[0, 0, 0, SERVED_MS_MAX]);
     let round_trip = slow_down(episode, &everyone, shortest_ms..=SERVED_MS_MAX);
     sleep(SERVICE_BOUND).await;
@@ -71,7 +66,7 @@ async fn slow_cluster(episode: &Episode, _primary: usize) {
 
 /// The cluster need not answer, but its replies must be right.
 async fn very_slow_cluster(episode: &Episode, primary: usize) {
-    slow_down(episode, &episode.all_but(&[]), SERVED_MS_MAX..=ROUND_TRIP_MS_MAX);
+    slow_down(episode, &episode.cluster.all_but(&[]), SERVED_MS_MAX..=ROUND_TRIP_MS_MAX);
     episode.clients.write_each(primary, SERVICE_BOUND).await;
     episode.sleep_ms(5_000..=12_000).await;
 }

@@ -3,10 +3,8 @@
 use futures_util::stream::{self, StreamExt};
 use tokio::sync::mpsc;
 
-use super::Stage;
 use super::clients::{Abandoned, Clients};
-use crate::harness::prelude::*;
-use crate::scenario::routing::{CONVERGENCE_BOUND, SECOND};
+use super::*;
 
 /// Maximum time until a well connected majority answers.
 pub(super) const SERVICE_BOUND: Duration = Duration::from_secs(10);
@@ -20,7 +18,7 @@ pub(super) struct Episode {
     pub(super) cluster: Cluster,
     pub(super) clients: Clients,
     name: String,
-    links: LinkFaults,
+    stage: Stage,
     rng: RefCell<SmallRng>,
     /// The node that must stay the primary until the episode ends.
     pub(super) lasting_primary: Cell<Option<usize>>,
@@ -28,7 +26,7 @@ pub(super) struct Episode {
 
 impl Stage {
     /// Runs `script`, which is given the primary, while clients work. Then heals the cluster and checks the history.
-    pub(super) async fn episode(&self, name: &str, script: impl AsyncFnOnce(&Episode, usize)) {
+    pub(super) async fn play(&self, name: &str, script: impl AsyncFnOnce(&Episode, usize)) {
         let cluster = &self.cluster;
         cluster.world().trace().note(format_args!("episode {name}"));
         let (sender, mut receiver) = mpsc::unbounded_channel::<Abandoned>();
@@ -36,7 +34,7 @@ impl Stage {
             cluster: cluster.clone(),
             clients: Clients::new(cluster, name, sender),
             name: name.to_owned(),
-            links: self.links,
+            stage: self.clone(),
             rng: RefCell::new(cluster.world().rng(name)),
             lasting_primary: Cell::new(None),
         };
@@ -48,7 +46,7 @@ impl Stage {
 
 impl Episode {
     async fn run(self, script: impl AsyncFnOnce(&Episode, usize)) {
-        let everyone = self.all_but(&[]);
+        let everyone = self.cluster.all_but(&[]);
         let Some(primary) = self.require_service(&everyone, SERVICE_BOUND).await else { return };
         let direct = async {
             for node in &everyone {
@@ -75,11 +73,9 @@ impl Episode {
 
     async fn recover(&self) {
         let cluster = &self.cluster;
-        let everyone = self.all_but(&[]);
+        let everyone = self.cluster.all_but(&[]);
         self.heal();
-        for node in self.all_but(&cluster.running()) {
-            start(cluster, node).await;
-        }
+        start_each(cluster, &cluster.stopped()).await;
         self.require_service(&everyone, RECOVERY_BOUND).await;
         // Datagrams of slow links are still on their way, and a former primary may not have begun to rejoin.
         pass(cluster, 3 * SECOND).await;
@@ -111,10 +107,7 @@ impl Episode {
 
     /// Ends all partitions, delays and pauses.
     pub(super) fn heal(&self) {
-        let network = self.cluster.world().network();
-        self.cluster.join_sides();
-        network.heal();
-        network.set_faults(self.links);
+        self.stage.mend_links();
         for node in self.cluster.running() {
             self.cluster.resume(node);
         }
@@ -143,16 +136,11 @@ impl Episode {
     }
 
     pub(super) fn choose<T: Copy>(&self, choices: &[T]) -> T {
-        choices[self.rng.borrow_mut().random_range(0..choices.len())]
+        pick(&mut self.rng.borrow_mut(), choices)
     }
 
     pub(super) async fn sleep_ms(&self, range: RangeInclusive<u64>) {
         sleep(Duration::from_millis(self.draw(range))).await;
-    }
-
-    /// Returns the other nodes, running or not.
-    pub(super) fn all_but(&self, nodes: &[usize]) -> Vec<usize> {
-        (0..self.cluster.len()).filter(|node| !nodes.contains(node)).collect()
     }
 
     /// Returns the primary that a node's status names.

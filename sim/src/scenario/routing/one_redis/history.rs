@@ -6,8 +6,8 @@
 use std::fmt;
 
 use super::model::{Kind, Op};
+use super::*;
 use crate::check::linearizable::{Operation, has_valid_order};
-use crate::harness::prelude::*;
 
 pub(super) const LINEARIZABLE: &str = "routed commands are linearizable";
 pub(super) const NO_LATE_EFFECT: &str = "an unanswered write takes no effect after its deadline";
@@ -41,7 +41,7 @@ pub(super) enum Outcome {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Call {
+pub(super) struct Attempt {
     key: Key,
     op: Op,
     pub(super) node: usize,
@@ -56,10 +56,10 @@ pub(super) struct Call {
 pub(super) struct DeadlineHistory {
     ticks: i64,
     /// In the order in which they were sent.
-    pub(super) calls: Vec<Call>,
+    pub(super) calls: Vec<Attempt>,
 }
 
-impl Call {
+impl Attempt {
     pub(super) fn is_answered(&self) -> bool {
         matches!(self.outcome, Outcome::Answered(_))
     }
@@ -78,11 +78,19 @@ impl DeadlineHistory {
     /// Records the start of a call, and returns its index.
     pub(super) fn begin(&mut self, node: usize, key: Key, op: Op, ms: u64) -> usize {
         let sent = self.advance(ms);
-        self.calls.push(Call { key, op, node, sent, ended: None, outcome: Outcome::Pending, deadline: None });
+        self.calls.push(Attempt {
+            key,
+            op,
+            node,
+            sent,
+            ended: None,
+            outcome: Outcome::Pending,
+            deadline: None,
+        });
         self.calls.len() - 1
     }
 
-    pub(super) fn end(&mut self, index: usize, outcome: Outcome, ms: u64) -> &Call {
+    pub(super) fn end(&mut self, index: usize, outcome: Outcome, ms: u64) -> &Attempt {
         let ended = self.advance(ms);
         let call = &mut self.calls[index];
         call.ended = Some(ended);
@@ -91,7 +99,7 @@ impl DeadlineHistory {
     }
 
     /// Forbids the selected calls so far to take effect after `deadline`, unless they are answered.
-    pub(super) fn set_deadline(&mut self, deadline: Time, selects: impl Fn(&Call) -> bool) {
+    pub(super) fn set_deadline(&mut self, deadline: Time, selects: impl Fn(&Attempt) -> bool) {
         for call in &mut self.calls {
             if selects(call) {
                 call.deadline = Some(call.deadline.unwrap_or(deadline).min(deadline));
@@ -124,7 +132,7 @@ impl DeadlineHistory {
 }
 
 enum Step<'a> {
-    Answered(&'a Call),
+    Answered(&'a Attempt),
     /// A write that has no effect if it is ordered after its deadline.
     InDoubt {
         op: Op,
@@ -140,7 +148,7 @@ struct State {
 }
 
 /// Every step gets a return time, because the search's shortcut for those without one holds only for registers.
-fn steps_of<'a>(calls: &[&'a Call], deadline_of: impl Fn(&Call) -> i64) -> Vec<Operation<Step<'a>>> {
+fn steps_of<'a>(calls: &[&'a Attempt], deadline_of: impl Fn(&Attempt) -> i64) -> Vec<Operation<Step<'a>>> {
     let mut steps = Vec::new();
     let mut deadlines = BTreeSet::new();
     for &call in calls {
@@ -167,7 +175,10 @@ fn steps_of<'a>(calls: &[&'a Call], deadline_of: impl Fn(&Call) -> i64) -> Vec<O
 
 /// Returns `None` if the calls have a valid order. Otherwise returns the first reply that no attempt could include,
 /// or else the last call.
-fn first_unexplained<'a>(calls: &[&'a Call], deadline_of: impl Fn(&Call) -> i64) -> Option<&'a Call> {
+fn first_unexplained<'a>(
+    calls: &[&'a Attempt],
+    deadline_of: impl Fn(&Attempt) -> i64,
+) -> Option<&'a Attempt> {
     let steps = steps_of(calls, deadline_of);
     let explained = RefCell::new(BTreeSet::new());
     let is_valid = has_valid_order(steps.as_slice(), State::default(), |step, state: &State| {
@@ -195,7 +206,7 @@ fn first_unexplained<'a>(calls: &[&'a Call], deadline_of: impl Fn(&Call) -> i64)
     others.min_by_key(|call| call.ended).or(calls.last()).copied()
 }
 
-fn describe(calls: &[&Call], wrong: &Call) -> String {
+fn describe(calls: &[&Attempt], wrong: &Attempt) -> String {
     let earlier = || calls.iter().filter(|call| wrong.ended.is_none_or(|ended| call.sent < ended));
     let mut lines = vec![format!("no order of the calls leads to {wrong}"), "writes in doubt:".to_owned()];
     lines.extend(earlier().filter(|call| call.is_in_doubt()).map(ToString::to_string));
@@ -214,7 +225,7 @@ impl fmt::Display for Key {
     }
 }
 
-impl fmt::Display for Call {
+impl fmt::Display for Attempt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { key, op, outcome, sent, .. } = self;
         let ended = self.ended.unwrap_or(*sent);

@@ -12,11 +12,7 @@ mod overlaps;
 #[cfg(test)]
 mod tests;
 
-use rumour::{Partition, Route};
-
-use super::{ROUTING, draw_conditions, finish};
-use crate::cluster::CLOCK_RATE_ERROR;
-use crate::harness::prelude::*;
+use super::*;
 
 /// The drift that nodes allow for while links are too slow for reading each other's clocks. A node with more drift
 /// soon finds its clock faulty, and gives up the primary's role.
@@ -50,13 +46,6 @@ pub(in crate::scenario) const OVERLAPS: Scenario = Scenario {
     ..ROUTING
 };
 
-/// A cluster with the preset's settings.
-struct Stage {
-    cluster: Cluster,
-    /// The faults that all links have between the episodes.
-    links: LinkFaults,
-}
-
 async fn run(world: World, nodes: usize, clock_rate_error: f64, check: impl AsyncFnOnce(&Stage)) -> Figures {
     if world.ownership().replicas.is_some() {
         world.violation("every member owns every key", "run this scenario without --replicas");
@@ -64,18 +53,10 @@ async fn run(world: World, nodes: usize, clock_rate_error: f64, check: impl Asyn
     }
     let nodes = if nodes == 3 && world.seed() % 2 == 1 { 5 } else { nodes };
     world.parameter("cluster_nodes", nodes);
-
-    let mut rng = world.rng("one-redis");
+    let rng = world.rng("one-redis");
     let cluster = Cluster::new(world, nodes, Tuning::default(), Writers::Anyone);
-    cluster.configure(|_, builder| builder.partition(Partition::Majority).route(Route::All));
-    for node in 0..nodes {
-        let error = if rng.random() { clock_rate_error } else { -clock_rate_error };
-        cluster.clock(node).set_steady_rate(1.0 + error);
-    }
-    let links = draw_conditions(&cluster, &mut rng);
-    start_settled(&cluster).await;
-
-    let stage = Stage { cluster, links };
+    let stage = Stage::prepare(cluster, true, clock_rate_error, rng);
+    start_settled(&stage.cluster).await;
     check(&stage).await;
     finish(&stage.cluster, Ok(())).await
 }

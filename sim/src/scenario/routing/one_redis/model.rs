@@ -2,7 +2,7 @@
 //!
 //! Values and replies are lists of numbers. A missing key and a null reply are empty, and `OK` is 1.
 
-use crate::harness::prelude::*;
+use super::*;
 
 const SELL: &str = "if tonumber(redis.call('GET', KEYS[1]) or '0') < 1 then return -1 end return redis.call('DECR', KEYS[1])";
 
@@ -58,18 +58,19 @@ impl Op {
         !matches!(self, Self::Get | Self::Range)
     }
 
-    pub(super) fn encode(self, key: &str) -> Vec<u8> {
-        match self {
-            Self::Get => encode_command(&["GET", key]),
-            Self::Set(number) => encode_command(&["SET", key, number.to_string().as_str()]),
-            Self::SetIfAbsent(number) => encode_command(&["SET", key, number.to_string().as_str(), "NX"]),
-            Self::Delete => encode_command(&["DEL", key]),
-            Self::Add(number) => encode_command(&["INCRBY", key, number.to_string().as_str()]),
-            Self::Range => encode_command(&["LRANGE", key, "0", "-1"]),
-            Self::Push(number) => encode_command(&["RPUSH", key, number.to_string().as_str()]),
-            Self::Pop => encode_command(&["LPOP", key]),
-            Self::Sell => encode_command(&["EVAL", SELL, "1", key]),
-        }
+    pub(super) fn command(self, key: &str) -> Vec<String> {
+        let text = match self {
+            Self::Get => format!("GET {key}"),
+            Self::Set(number) => format!("SET {key} {number}"),
+            Self::SetIfAbsent(number) => format!("SET {key} {number} NX"),
+            Self::Delete => format!("DEL {key}"),
+            Self::Add(number) => format!("INCRBY {key} {number}"),
+            Self::Range => format!("LRANGE {key} 0 -1"),
+            Self::Push(number) => format!("RPUSH {key} {number}"),
+            Self::Pop => format!("LPOP {key}"),
+            Self::Sell => return ["EVAL", SELL, "1", key].map(str::to_owned).into(),
+        };
+        text.split(' ').map(str::to_owned).collect()
     }
 
     /// Executes the command on `value`, and returns its reply.
@@ -107,7 +108,7 @@ pub(super) fn numbers_in(reply: Reply) -> Result<Vec<i64>, Failed> {
     match reply {
         Reply::Status => Ok(vec![1]),
         Reply::Bulk(None) => Ok(Vec::new()),
-        Reply::Array(items) => items.into_iter().map(Reply::number).collect(),
+        Reply::Array(_) => reply.numbers(),
         other => Ok(vec![other.number()?]),
     }
 }

@@ -1,23 +1,21 @@
 //! Pauses and partitions, and the deadlines that they set for unanswered writes.
 
-use super::Stage;
 use super::episode::{Episode, POLL, SERVICE_BOUND};
 use super::history::Time;
-use crate::harness::prelude::*;
-use crate::scenario::routing::SECOND;
+use super::*;
 
 pub(super) async fn check_pauses(stage: &Stage) {
-    stage.episode("paused primary", pause_primary).await;
-    stage.episode("paused follower", pause_follower).await;
-    stage.episode("paused successor", pause_primary).await;
-    stage.episode("brief pause", pause_briefly).await;
+    stage.play("paused primary", pause_primary).await;
+    stage.play("paused follower", pause_follower).await;
+    stage.play("paused successor", pause_primary).await;
+    stage.play("brief pause", pause_briefly).await;
 }
 
 pub(super) async fn check_partitions(stage: &Stage) {
-    stage.episode("primary in the minority", partition_primary).await;
-    stage.episode("isolated follower", isolate_follower).await;
-    stage.episode("no majority", isolate_everyone).await;
-    stage.episode("brief partition", partition_briefly).await;
+    stage.play("primary in the minority", partition_primary).await;
+    stage.play("isolated follower", isolate_follower).await;
+    stage.play("no majority", isolate_everyone).await;
+    stage.play("brief partition", partition_briefly).await;
 }
 
 /// Pauses a node while it works on writes, and waits until their clients have left. Returns when the pause began.
@@ -25,7 +23,7 @@ async fn pause_during_writes(episode: &Episode, node: usize) -> Time {
     let cluster = &episode.cluster;
     if episode.choose(&[true, true, false]) {
         // The node sends the lost datagrams again when it resumes.
-        cluster.cut(Cut::OneWay, &[node], &episode.all_but(&[node]));
+        cluster.cut(Cut::OneWay, &[node], &episode.cluster.all_but(&[node]));
     }
     let pause = async {
         episode.sleep_ms(0..=20).await;
@@ -55,16 +53,16 @@ async fn pause_primary(episode: &Episode, primary: usize) {
     };
     // Some clients are still there when the node resumes.
     let patience = episode.choose(&[SECOND, 30 * SECOND]);
-    let follower = episode.choose(&episode.all_but(&[primary]));
+    let follower = episode.choose(&episode.cluster.all_but(&[primary]));
     join3(clients.write_each(primary, patience), clients.write_each(follower, SECOND), replace).await;
 }
 
 async fn pause_follower(episode: &Episode, primary: usize) {
-    let follower = episode.choose(&episode.all_but(&[primary]));
+    let follower = episode.choose(&episode.cluster.all_but(&[primary]));
     episode.lasting_primary.set(Some(primary));
     let paused = pause_during_writes(episode, follower).await;
     episode.clients.write_each(follower, SECOND).await;
-    episode.require_service(&episode.all_but(&[follower]), SERVICE_BOUND).await;
+    episode.require_service(&episode.cluster.all_but(&[follower]), SERVICE_BOUND).await;
     episode.sleep_ms(2_000..=12_000).await;
     forbid_abandoned(episode, follower, paused);
 }
@@ -80,12 +78,12 @@ pub(super) async fn partition_primary(episode: &Episode, primary: usize) {
     let clients = &episode.clients;
     let mut minority = vec![primary];
     while minority.len() < episode.cluster.losable() {
-        minority.push(episode.choose(&episode.all_but(&minority)));
+        minority.push(episode.choose(&episode.cluster.all_but(&minority)));
     }
-    episode.cluster.cut(Cut::BothWays, &minority, &episode.all_but(&minority));
+    episode.cluster.cut(Cut::BothWays, &minority, &episode.cluster.all_but(&minority));
     let began = clients.now();
 
-    let anyone = episode.choose(&episode.all_but(&[]));
+    let anyone = episode.choose(&episode.cluster.all_but(&[]));
     let writes = join(clients.write_each(primary, SECOND), clients.write_each(anyone, SECOND));
     if let (_, Some(answered)) = join(writes, await_successor(episode, &minority, began)).await {
         // A command whose client still waits may be forwarded to the successor after healing.
@@ -96,18 +94,18 @@ pub(super) async fn partition_primary(episode: &Episode, primary: usize) {
 
 /// The follower's writes stay in doubt, because those that it has forwarded may arrive after healing.
 async fn isolate_follower(episode: &Episode, primary: usize) {
-    let follower = episode.choose(&episode.all_but(&[primary]));
+    let follower = episode.choose(&episode.cluster.all_but(&[primary]));
     episode.lasting_primary.set(Some(primary));
     episode.cluster.isolate(follower);
     episode.clients.write_each(follower, SECOND).await;
-    episode.require_service(&episode.all_but(&[follower]), SERVICE_BOUND).await;
+    episode.require_service(&episode.cluster.all_but(&[follower]), SERVICE_BOUND).await;
     episode.sleep_ms(0..=12_000).await;
 }
 
 /// No node can take over. A follower holds writes for the next primary, and their clients leave before there is one.
 async fn isolate_everyone(episode: &Episode, primary: usize) {
-    let follower = episode.choose(&episode.all_but(&[primary]));
-    for node in episode.all_but(&[]) {
+    let follower = episode.choose(&episode.cluster.all_but(&[primary]));
+    for node in episode.cluster.all_but(&[]) {
         episode.cluster.isolate(node);
     }
     episode.clients.write_each(primary, SECOND).await;
@@ -121,7 +119,7 @@ async fn isolate_everyone(episode: &Episode, primary: usize) {
 
 /// The partition, perhaps in one direction only, ends about when a successor takes over.
 async fn partition_briefly(episode: &Episode, primary: usize) {
-    let others = episode.all_but(&[primary]);
+    let others = episode.cluster.all_but(&[primary]);
     match episode.draw(0..=2) {
         0 => episode.cluster.cut(Cut::OneWay, &[primary], &others),
         1 => episode.cluster.cut(Cut::OneWay, &others, &[primary]),
@@ -140,7 +138,7 @@ fn forbid_abandoned(episode: &Episode, node: usize, since: Time) {
 /// since `began`. Returns the time of the successor's first reply in the history.
 async fn await_successor(episode: &Episode, absent: &[usize], began: Time) -> Option<Time> {
     let clients = &episode.clients;
-    let majority = episode.all_but(absent);
+    let majority = episode.cluster.all_but(absent);
     let successor = episode.require_service(&majority, SERVICE_BOUND).await?;
     episode.lasting_primary.set(Some(successor));
     let served = clients.now();

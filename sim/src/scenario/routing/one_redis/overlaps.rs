@@ -1,11 +1,9 @@
 //! Moves of the primary, crash loops, and two faults at once.
 
-use super::Stage;
 use super::delays::{ROUND_TRIP_MS_MAX, slow_down};
 use super::episode::{Episode, POLL, SERVICE_BOUND};
 use super::outages::partition_primary;
-use crate::harness::prelude::*;
-use crate::scenario::routing::SECOND;
+use super::*;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Incident {
@@ -28,18 +26,18 @@ impl Incident {
 }
 
 pub(super) async fn check(stage: &Stage) {
-    stage.episode("crash loop", crash_repeatedly).await;
-    stage.episode("move", move_primary).await;
-    stage.episode("failing successor", fail_successor).await;
+    stage.play("crash loop", crash_repeatedly).await;
+    stage.play("move", move_primary).await;
+    stage.play("failing successor", fail_successor).await;
     for round in 0..2 {
-        stage.episode(&format!("two faults {round}"), overlap).await;
+        stage.play(&format!("two faults {round}"), overlap).await;
     }
 }
 
 /// A new cluster's primary is the first node by name. It must not take the role back.
 async fn crash_repeatedly(episode: &Episode, primary: usize) {
     inject(episode, Incident::Crash, primary).await;
-    let successor = episode.require_service(&episode.all_but(&[primary]), SERVICE_BOUND).await;
+    let successor = episode.require_service(&episode.cluster.all_but(&[primary]), SERVICE_BOUND).await;
     episode.lasting_primary.set(successor);
     for _ in 0..2 {
         start(&episode.cluster, primary).await;
@@ -50,19 +48,15 @@ async fn crash_repeatedly(episode: &Episode, primary: usize) {
 }
 
 async fn move_primary(episode: &Episode, primary: usize) {
-    let everyone = episode.all_but(&[]);
+    let everyone = episode.cluster.all_but(&[]);
     let writes = episode.clients.write_each(episode.choose(&everyone), SERVICE_BOUND);
     let ((), begun) = join(writes, request_move(&episode.cluster, episode.choose(&everyone))).await;
 
-    let deadline = Instant::now() + SERVICE_BOUND;
-    while episode.primary_at(primary) == Some(primary) && Instant::now() < deadline {
-        sleep(POLL).await;
-    }
+    poll_until(SERVICE_BOUND, POLL, || episode.primary_at(primary) != Some(primary)).await;
     let successor = episode.require_service(&everyone, SERVICE_BOUND).await;
     let has_moved = begun.is_ok() && successor != Some(primary);
-    episode.require(has_moved, "an operator can move the primary", || {
-        format!("from {}: {begun:?}", node_name(primary))
-    });
+    let rule = "an operator can move the primary";
+    episode.require(has_moved, rule, || format!("from {}: {begun:?}", node_name(primary)));
     episode.lasting_primary.set(successor);
 }
 
@@ -84,7 +78,7 @@ async fn overlap(episode: &Episode, primary: usize) {
     inject(episode, first, primary).await;
     episode.sleep_ms(0..=episode.choose(&[100, 5_000])).await;
 
-    let other = episode.choose(&episode.all_but(&[primary]));
+    let other = episode.choose(&episode.cluster.all_but(&[primary]));
     let victim = episode.primary_at(other).filter(|node| *node != primary).unwrap_or(other);
     let mut faults = Incident::ALL.to_vec();
     // An answered write need not survive a majority that loses its memory.
@@ -92,7 +86,7 @@ async fn overlap(episode: &Episode, primary: usize) {
     inject(episode, episode.choose(&faults), victim).await;
 
     if can_lose_two {
-        episode.require_service(&episode.all_but(&[primary, victim]), SERVICE_BOUND).await;
+        episode.require_service(&episode.cluster.all_but(&[primary, victim]), SERVICE_BOUND).await;
     }
     episode.sleep_ms(500..=8_000).await;
 }
@@ -112,9 +106,7 @@ async fn inject(episode: &Episode, fault: Incident, node: usize) {
             }
             Incident::Crash => cluster.crash(node),
             Incident::Restart => {
-                cluster.crash(node);
-                episode.sleep_ms(10..=500).await;
-                start(cluster, node).await;
+                Fault::Crash(node).during(cluster, episode.sleep_ms(10..=500)).await;
             }
             Incident::Move => {
                 // The other fault may have left no primary or no candidate.

@@ -1,9 +1,7 @@
 //! Probes of the bandwidth that replication needs for keys that are written again and again.
 
 use super::replication::{NOISE_BYTES_MAX, undrained};
-use super::stage::Stage;
-use crate::check::require_in;
-use crate::harness::prelude::*;
+use super::*;
 
 /// The number of writes that are queued at once. It is below every outbox limit.
 const BURST: usize = 32;
@@ -44,7 +42,7 @@ async fn check_large(stage: &mut Stage, writer: usize) -> Checked {
     }
     let last = &written[BURST - keys.len()..];
     stage.within(RULE, DRAIN_BOUND, || stage.undelivered(last).or_else(|| undrained(stage))).await?;
-    let copies: usize = keys.iter().map(|key| stage.owners(key).len() - 1).sum();
+    let copies: usize = keys.iter().map(|key| stage.cluster.owners_of(key).len() - 1).sum();
     // A sync session may send a value too.
     meter.read().require(RULE, Count::Bytes, 0..=(3 * copies * LARGE_BYTES) as u64 + NOISE_BYTES_MAX)
 }
@@ -62,9 +60,7 @@ async fn check_small(stage: &mut Stage, writer: usize, commands: &[&str]) -> Che
             _ => word.to_owned(),
         }))
     }));
-    let words = Vec::from_iter(texts.iter().map(|words| Vec::from_iter(words.iter().map(String::as_str))));
-    let pipeline = Vec::from_iter(words.iter().map(Vec::as_slice));
-    let (cluster, owners) = (&stage.cluster, stage.owners(&key));
+    let (cluster, owners) = (&stage.cluster, stage.cluster.owners_of(&key));
     let sent = || {
         let links = owners.iter().flat_map(|from| owners.iter().map(move |to| (*from, *to)));
         let bytes =
@@ -72,11 +68,11 @@ async fn check_small(stage: &mut Stage, writer: usize, commands: &[&str]) -> Che
         Vec::from_iter(links.map(bytes))
     };
     let (mut client, mut least) = (Client::connect(cluster, writer, "local").await?, u64::MAX);
-    let bytes_max = 2 * request_bytes(&pipeline) as u64 - 1;
+    let bytes_max = 2 * texts.iter().flat_map(|command| encode_command(command)).count() as u64 - 1;
     // The cheapest attempt has the least background traffic.
     for _ in 0..3 {
         let before = sent();
-        client.pipeline(&pipeline).await?;
+        client.pipeline(&texts).await?;
         sleep(stage.trips(2)).await;
         stage.within("queues drain", DRAIN_BOUND, || undrained(stage)).await?;
         let grown = sent().into_iter().zip(before).map(|(after, before)| after - before);

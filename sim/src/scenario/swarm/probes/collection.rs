@@ -1,9 +1,8 @@
 //! Probes of the removal of tombstones and invalidations.
 
 use super::losses::DETECTION_BOUND;
-use super::stage::{REMOVES, Stage, Written, require_elapsed};
-use crate::check::require;
-use crate::harness::prelude::*;
+use super::stage::REMOVES;
+use super::*;
 
 /// Tombstones are kept at least until older messages can no longer be in flight.
 const REMOVAL_DELAY_MIN: Duration = Duration::from_secs(3);
@@ -24,7 +23,7 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
     let is_away = stage.rng.random_ratio(1, 3);
     if is_away {
         stage.has_had_faults = true;
-        stage.cluster.cut(Cut::BothWays, &[away], &stage.others(away));
+        stage.cluster.cut(Cut::BothWays, &[away], &stage.cluster.running_but(&[away]));
     }
     let (meter, began, cache) = (stage.cluster.meter(), Instant::now(), stage.cache(deleter)?);
     cache.delete_many(deleted[1..].iter().map(|one| &one.key)).await?;
@@ -33,9 +32,8 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
     if is_away {
         check_absence(stage, deleter, away, began).await?;
         stage.cluster.join_sides();
-        stage
-            .within("a member that returns learns of deletes", RETURN_BOUND, || stage.survivor(&deleted))
-            .await?;
+        let rule = "a member that returns learns of deletes";
+        stage.within(rule, RETURN_BOUND, || stage.survivor(&deleted)).await?;
         stage.await_removal(RETURN_BOUND + REMOVAL_BOUND).await?;
     } else {
         let (watch, key) = (stage.cluster.watch(deleter), deleted[1].key.as_bytes());
@@ -44,11 +42,8 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
         stage.within(REMOVES, REMOVAL_BOUND, || is_kept().then(|| node_name(deleter))).await?;
         // A full node evicts tombstones.
         if !stage.is_full() {
-            require_elapsed(
-                "tombstones outlive the messages in flight",
-                began,
-                REMOVAL_DELAY_MIN..=Duration::MAX,
-            )?;
+            let rule = "tombstones outlive the messages in flight";
+            require_elapsed(rule, began, REMOVAL_DELAY_MIN..=Duration::MAX)?;
         }
         stage.await_removal(REMOVAL_BOUND.saturating_sub(began.elapsed())).await?;
     }
@@ -79,9 +74,8 @@ async fn check_absence(stage: &mut Stage, deleter: usize, away: usize, began: In
     let is_waiting = status.collection.waiting_for.iter().any(|node| node.as_str() == node_name(away));
     // A full node evicts tombstones, and all its peers may lag as much as the absent one.
     let are_kept = stage.is_full() || is_waiting && status.tombstones >= 10;
-    require(are_kept && status.collection.invalidations >= 2, "an absent member delays removal", || {
-        format!("{:?}", status.collection)
-    })?;
+    let rule = "an absent member delays removal";
+    require(are_kept && status.collection.invalidations >= 2, rule, || format!("{:?}", status.collection))?;
     if stage.rng.random_ratio(2, 3) {
         return Ok(());
     }
@@ -104,7 +98,7 @@ pub(super) async fn probe_forced_out(stage: &mut Stage) -> Checked {
     let [deleter, away] = stage.pick();
     let limit = stage.cluster.tuning().tombstones_limit;
     let deleted = stage.write_paced(deleter, 5 * limit, 10).await?;
-    stage.cluster.cut(Cut::BothWays, &[away], &stage.others(away));
+    stage.cluster.cut(Cut::BothWays, &[away], &stage.cluster.running_but(&[away]));
     let (kept, cache) = (stage.write_burst(away, 10, 10)?, stage.cache(deleter)?);
     for Written { key, .. } in &deleted {
         cache.delete(key).await?;
@@ -117,8 +111,7 @@ pub(super) async fn probe_forced_out(stage: &mut Stage) -> Checked {
     stage.within("tombstones are bounded", DETECTION_BOUND + REMOVAL_BOUND, crowded).await?;
     sleep(Duration::from_secs(stage.rng.random_range(0..20))).await;
     stage.cluster.join_sides();
-    stage
-        .within("a member that returns learns of deletes", 2 * RETURN_BOUND, || stage.survivor(&deleted))
-        .await?;
+    let rule = "a member that returns learns of deletes";
+    stage.within(rule, 2 * RETURN_BOUND, || stage.survivor(&deleted)).await?;
     stage.within("writes during an absence are kept", RETURN_BOUND, || stage.undelivered(&kept)).await
 }

@@ -1,8 +1,6 @@
 //! Probes of a cluster whose nodes are at their memory limit.
 
-use super::stage::{Stage, Written};
-use crate::check::require_in;
-use crate::harness::prelude::*;
+use super::*;
 
 const FILLER_BYTES: usize = 1_500;
 /// The number of filler values that are written at once.
@@ -56,18 +54,14 @@ pub(super) async fn probe_hot_keys(stage: &mut Stage) -> Checked {
         cold.extend(write_fillers(stage, writer).await?.into_iter().map(|one| one.key));
     }
     let lacking = |key: &String| {
-        stage.owners(key).into_iter().filter(|node| stage.stored(*node, key).is_none()).count()
+        stage.cluster.owners_of(key).into_iter().filter(|node| stage.stored(*node, key).is_none()).count()
     };
     let lost = hot.iter().map(lacking).sum::<usize>() as u64;
-    require_in(
-        "all owners keep the keys that clients read",
-        "evicted copies",
-        lost,
-        0..=HOT_KEYS as u64 / 2,
-    )?;
+    let rule = "all owners keep the keys that clients read";
+    require_in(rule, "evicted copies", lost, 0..=HOT_KEYS as u64 / 2)?;
     check_memory_is_used(stage)?;
 
-    cold.retain(|key| stage.owners(key).contains(&reader));
+    cold.retain(|key| stage.cluster.owners_of(key).contains(&reader));
     cache.get_many(&cold).await?;
     for key in cold.iter().take(3) {
         cache.set(key.clone(), "value").if_absent().await?;
@@ -90,7 +84,7 @@ pub(super) async fn probe_purge(stage: &mut Stage) -> Checked {
     }
     sleep(Duration::from_secs(3)).await;
     let meter = stage.cluster.meter();
-    stage.cluster.cut(Cut::BothWays, &[away], &stage.others(away));
+    stage.cluster.cut(Cut::BothWays, &[away], &stage.cluster.running_but(&[away]));
     let changed = &old[..stage.rng.random_range(1..=old.len())];
     for one in changed {
         stage.write(writer, one.key.clone(), FILLER_BYTES)?;
@@ -98,13 +92,10 @@ pub(super) async fn probe_purge(stage: &mut Stage) -> Checked {
     for _ in 0..rounds_per_turnover(stage) * 2 {
         write_fillers(stage, writer).await?;
     }
-    sleep(Duration::from_millis(stage.rng.random_range(0..3_000))).await;
+    sleep(stage.rng.millis(0..3_000)).await;
     stage.cluster.join_sides();
-    stage
-        .within("a returning owner soon drops its stale values", Duration::from_secs(10), || {
-            stage.survivor(changed)
-        })
-        .await?;
+    let rule = "a returning owner soon drops its stale values";
+    stage.within(rule, Duration::from_secs(10), || stage.survivor(changed)).await?;
     let debtor =
         || stage.engines().find(|(_, engine)| engine.eviction().debts > 0).map(|(node, _)| node_name(node));
     stage.within("debts are paid soon", Duration::from_secs(10), debtor).await?;

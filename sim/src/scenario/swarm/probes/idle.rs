@@ -1,8 +1,7 @@
 //! Checks that a cluster without clients goes quiet.
 
-use super::stage::Stage;
+use super::*;
 use crate::cluster::QUIET;
-use crate::harness::prelude::*;
 
 /// The number of sync intervals within which the watermark of a healed cluster passes its faults.
 const WATERMARK_SYNCS: u32 = 8;
@@ -67,11 +66,8 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
     let links = nodes * (nodes - 1);
     // Nodes that hold different keys sync with all their peers in each round.
     let per_round = if stage.is_full() || cluster.owners() < stage.setup.nodes { links } else { nodes };
-    work.require(
-        "sessions run at the sync interval",
-        Count::Sessions,
-        per_round * (rounds - 1)..=links * (rounds + 2),
-    )?;
+    let rule = "sessions run at the sync interval";
+    work.require(rule, Count::Sessions, per_round * (rounds - 1)..=links * (rounds + 2))?;
     let late = if stage.has_had_faults { late_invalidation_requests(cluster) } else { 0 };
     work.require_idle(seconds, late, stage.has_routed)?;
     stage.check_undisturbed(&meter)

@@ -1,7 +1,6 @@
 //! A probe of how fast invalidations spread and free memory, and of what they cost.
 
-use super::stage::{Stage, Written};
-use crate::harness::prelude::*;
+use super::*;
 use crate::workload::{Scope, Session};
 
 /// The time after which a node that cannot reach the origin of an invalidation receives it from another.
@@ -65,13 +64,8 @@ async fn check_flood(stage: &mut Stage, origin: usize) -> Checked {
         sleep(Duration::from_millis(1)).await;
     }
     let hidden = [Written { key: tag, value: "value".into() }];
-    stage
-        .within(
-            "a batch of invalidations is sent promptly",
-            stage.trips(2) + Duration::from_millis(25),
-            || stage.survivor(&hidden),
-        )
-        .await?;
+    let rule = "a batch of invalidations is sent promptly";
+    stage.within(rule, stage.trips(2) + Duration::from_millis(25), || stage.survivor(&hidden)).await?;
     sleep(2 * RELAY_BOUND).await;
     let (nodes, rule) = (stage.setup.nodes as u64, "invalidations are sent in batches");
     meter.read().require(rule, Count::INVALIDATION_REQUESTS, 0..=(nodes - 1) * (FLOOD / 4 + 3 * nodes))?;

@@ -1,10 +1,6 @@
 //! Probes of the failure of two nodes at once, which may be most of a slot's owners.
 
-use rumour::placement::slot_of;
-
-use super::stage::{Stage, Written};
-use crate::check::{require, require_in};
-use crate::harness::prelude::*;
+use super::*;
 
 /// The time in which the members agree on the few configurations that follow a failure.
 const RECOVERY_BOUND: Duration = Duration::from_secs(10);
@@ -43,14 +39,13 @@ pub(super) async fn probe_suspension(stage: &mut Stage) -> Checked {
         [one, other].iter().all(|node| range.owners.iter().any(|owner| owner.as_str() == node_name(*node)))
     });
     let shared: BTreeSet<u16> = ranges.iter().flat_map(|range| range.first..=range.last).collect();
-    let staying = Vec::from_iter(stage.others(one).into_iter().filter(|node| *node != other));
+    let staying = Vec::from_iter(stage.cluster.running_but(&[one]).into_iter().filter(|node| *node != other));
     let (lost_before, rebalance_after) =
         (engine.status().membership.slots_lost, stage.cluster.tuning().rebalance_after);
     stage.cluster.cut(Cut::BothWays, &[one, other], &staying);
     let bound = DETECTION_BOUND + rebalance_after + RECOVERY_BOUND;
-    stage
-        .within("a majority removes the members that are down", bound, || stage.unsettled_among(&staying))
-        .await?;
+    let rule = "a majority removes the members that are down";
+    stage.within(rule, bound, || stage.unsettled_among(&staying)).await?;
     let suspended = engine.status().membership.suspended.map_or(0, |suspended| suspended.slots);
     require_in(RULE, "slots", suspended, shared.len() as u64..=shared.len() as u64)?;
     for Written { key, .. } in &written[..20] {
@@ -81,14 +76,10 @@ async fn check_resumed(stage: &Stage, reader: usize, written: &[Written]) -> Che
             .engines()
             .find_map(|(_, engine)| engine.status().membership.suspended.map(|one| format!("{one:?}")))
     };
-    stage
-        .within("a suspension ends when its nodes are back", RECOVERY_BOUND, || {
-            suspension().or_else(|| stage.unsettled())
-        })
-        .await?;
-    stage
-        .within("the surviving owners restore all copies", RECOVERY_BOUND, || stage.undelivered(written))
-        .await?;
+    let rule = "a suspension ends when its nodes are back";
+    stage.within(rule, RECOVERY_BOUND, || suspension().or_else(|| stage.unsettled())).await?;
+    let rule = "the surviving owners restore all copies";
+    stage.within(rule, RECOVERY_BOUND, || stage.undelivered(written)).await?;
     stage.cache(reader)?.with(Consistency::Quorum).get_many(written.iter().map(|one| &one.key)).await?;
     Ok(())
 }

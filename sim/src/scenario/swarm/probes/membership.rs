@@ -2,12 +2,11 @@
 //! has to move.
 
 use rumour::status::{BlockReason, Blocker};
-use rumour::{Event, MemberState, NodeId};
+use rumour::{Event, NodeId};
 
-use super::stage::{Stage, Written, failed, require_elapsed};
-use crate::check::{require, require_in};
+use super::stage::failed;
+use super::*;
 use crate::cluster::Meter;
-use crate::harness::prelude::*;
 
 /// The time in which a started node copies a small store and serves.
 const SERVING_BOUND: Duration = Duration::from_secs(4);
@@ -37,7 +36,7 @@ fn state_at(stage: &Stage, observer: usize, member: usize) -> Option<MemberState
 
 /// Describes another node at which the state of `member` fails the `test`.
 fn dissenter(stage: &Stage, member: usize, test: impl Fn(Option<MemberState>) -> bool) -> Option<String> {
-    stage.others(member).into_iter().find_map(|node| {
+    stage.cluster.running_but(&[member]).into_iter().find_map(|node| {
         let state = state_at(stage, node, member);
         (!test(state)).then(|| format!("{} sees {} as {state:?}", node_name(node), node_name(member)))
     })
@@ -46,7 +45,7 @@ fn dissenter(stage: &Stage, member: usize, test: impl Fn(Option<MemberState>) ->
 /// Checks that the other nodes have reported this many configurations, and no change of any other member.
 fn check_only_change(stage: &Stage, meter: &Meter, member: usize, configurations: u64) -> Checked {
     const RULE: &str = "the change of one member affects no other";
-    for node in stage.others(member) {
+    for node in stage.cluster.running_but(&[member]) {
         let events = meter.events(node);
         let configured = events.iter().filter(|event| matches!(event, Event::Configured(_))).count();
         require_in(RULE, "configurations", configured as u64, 1..=configurations)?;
@@ -95,7 +94,7 @@ pub(super) async fn probe_restart(stage: &mut Stage) -> Checked {
     } else {
         stage.cluster.crash(node);
     }
-    sleep(Duration::from_millis(stage.rng.random_range(0..2_000))).await;
+    sleep(stage.rng.millis(0..2_000)).await;
     start_serving(stage, node).await?;
     await_change(stage, Duration::ZERO, &written).await?;
     check_only_change(stage, &meter, node, 1)?;
@@ -145,7 +144,7 @@ pub(super) async fn probe_join_and_leave(stage: &mut Stage) -> Checked {
 pub(super) async fn probe_long_outage(stage: &mut Stage) -> Checked {
     let [away, other] = stage.pick();
     let mut written = stage.write_paced(other, 40, 100).await?;
-    let (others, engine) = (stage.others(away), stage.engine(other)?);
+    let (others, engine) = (stage.cluster.running_but(&[away]), stage.engine(other)?);
     let (name, rebalance_after) =
         (stage.engine(away)?.node().clone(), stage.cluster.tuning().rebalance_after);
     let ending = [Ending::Removed, Ending::Removed, Ending::Forgotten, Ending::Maintained]
@@ -202,7 +201,7 @@ async fn check_detection(stage: &Stage, silent: usize, began: Instant) -> Checke
     let trusting =
         || dissenter(stage, silent, |state| matches!(state, Some(MemberState::Suspect | MemberState::Down)));
     stage.within("a silent member is suspected soon", SUSPICION_BOUND, trusting).await?;
-    let coverage = stage.engine(stage.others(silent)[0])?.coverage();
+    let coverage = stage.engine(stage.cluster.running_but(&[silent])[0])?.coverage();
     let copies = stage.cluster.owners().min(stage.setup.nodes) as u64;
     let is_counted = coverage.is_some_and(|counted| {
         counted.short > 0 && counted.ownerless == 0 && counted.copies_min == copies - 1

@@ -16,9 +16,10 @@ mod replication;
 mod sequential;
 mod stage;
 
+use self::stage::{Stage, Written, require_elapsed};
+use crate::check::require;
 use crate::harness::prelude::*;
 pub(super) use idle::check_quiet;
-use stage::Stage;
 
 const PROBES_PER_RUN: usize = 7;
 

@@ -1,8 +1,7 @@
 //! Checks on a single node that each eviction policy chooses the victims that it promises.
 
-use crate::check::{require, require_in};
+use super::*;
 use crate::cluster::TAGGED_PREFIX;
-use crate::harness::prelude::*;
 
 const LIMIT_BYTES: u64 = 400_000;
 const VALUE_BYTES: usize = 900;
@@ -29,8 +28,7 @@ pub(super) async fn probe(world: &World) -> Checked {
     }
     cluster.start_all().await;
     let checks = async {
-        let subject =
-            Subject { cluster: cluster.clone(), cache: cluster.cache(0).ok_or(CacheError::Closed)? };
+        let subject = Subject { cluster: cluster.clone(), cache: cluster.try_cache(0)? };
         if has_namespace_limit {
             subject.check_namespace_limit().await?;
         }

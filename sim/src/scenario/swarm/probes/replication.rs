@@ -2,9 +2,7 @@
 
 use rumour::placement::SLOTS;
 
-use super::stage::{Stage, Written, require_elapsed};
-use crate::check::{require, require_in};
-use crate::harness::prelude::*;
+use super::*;
 use crate::workload::Session;
 
 /// The bytes that a replicated entry may take on the wire besides its value.
@@ -17,7 +15,8 @@ const LONE_PACKET_DELAY: Duration = Duration::from_millis(25);
 
 /// Returns the number of copies that a node must send for its writes.
 fn copies_owed(stage: &Stage, writer: usize, written: &[Written]) -> u64 {
-    written.iter().flat_map(|one| stage.owners(&one.key)).filter(|owner| *owner != writer).count() as u64
+    written.iter().flat_map(|one| stage.cluster.owners_of(&one.key)).filter(|owner| *owner != writer).count()
+        as u64
 }
 
 /// Describes a node that still has changes in its queues.
@@ -56,7 +55,7 @@ async fn check_wait(stage: &mut Stage, writer: usize) -> Checked {
     const RULE: &str = "a client can wait for the owners of its write";
     let (key, engine) = (stage.key_of("awaited", &[writer])?, stage.engine(writer)?.remembering());
     engine.set(key.as_bytes(), "value".into(), SetOptions::default())?;
-    let (began, others) = (Instant::now(), stage.owners(&key).len() - 1);
+    let (began, others) = (Instant::now(), stage.cluster.owners_of(&key).len() - 1);
     let holders = engine.wait_for(others, Some(Duration::from_secs(1))).await;
     require_in(RULE, "holders", holders as u64, others as u64..=others as u64)?;
     require_elapsed(RULE, began, Duration::ZERO..=stage.trips(2))?;
@@ -119,7 +118,7 @@ pub(super) async fn probe_read_repair(stage: &mut Stage) -> Checked {
     if stage.was_evicted(&key) {
         return Ok(());
     }
-    let (work, asked) = (meter.read(), READS * (stage.owners(&key).len() as u64 / 2));
+    let (work, asked) = (meter.read(), READS * (stage.cluster.owners_of(&key).len() as u64 / 2));
     work.require("a quorum read asks only a majority", Count::ReadRequests, asked..=asked)?;
     work.require_none("a read of equal replicas repairs nothing", &[Count::ReadRepairs, Count::Replicated])?;
     work.require("a read of equal replicas transfers no value", Count::Bytes, 0..=5 * NOISE_BYTES_MAX)
@@ -153,28 +152,26 @@ pub(super) async fn probe_short_outage(stage: &mut Stage) -> Checked {
         quorum.set(key.clone(), key.clone()).await?;
         quorum.get(key).await?;
         // A node that does not own the key tries the silent owner, and then one that does the same.
-        let bound = if stage.owners(key).contains(&writer) { bound } else { 2 * bound };
+        let bound = if stage.cluster.owners_of(key).contains(&writer) { bound } else { 2 * bound };
         require_elapsed("one silent owner does not delay quorums", began, Duration::ZERO..=bound)?;
         written.push(Written { key: key.clone(), value: key.clone().into() });
     }
     written.push(owed);
-    sleep(Duration::from_millis(stage.rng.random_range(500..900))).await;
+    sleep(stage.rng.millis(500..900)).await;
     let (status, waited_ms) = (cache.engine().status(), began.elapsed().as_millis() as u64);
-    let own = 1 + keys[1..].iter().filter(|key| stage.owners(key).contains(&writer)).count() as u64;
+    let own =
+        1 + keys[1..].iter().filter(|key| stage.cluster.owners_of(key).contains(&writer)).count() as u64;
     require_in(REPORTED, "queued keys", status.replication.queued, own..=own)?;
+    let rule = "lag";
     require_in(
         REPORTED,
-        "lag",
+        rule,
         status.replication.lag_ms,
         waited_ms.saturating_sub(LAG_RESOLUTION_MS)..=waited_ms + 1,
     )?;
     let others = stage.setup.nodes as u64 - 1;
-    require_in(
-        REPORTED,
-        "peers that are up to date",
-        cache.engine().up_to_date() as u64,
-        others - 1..=others - 1,
-    )?;
+    let rule = "peers that are up to date";
+    require_in(REPORTED, rule, cache.engine().up_to_date() as u64, others - 1..=others - 1)?;
     stage.cluster.resume(silent);
     let rule = "replication resumes after a short outage";
     stage.within(rule, Duration::from_secs(1), || stage.undelivered(&written)).await?;
@@ -199,7 +196,7 @@ async fn check_all_fails(stage: &mut Stage, node: usize, silent: usize, key: &st
     require(matches!(outcome, Err(CacheError::NoQuorum { .. })), RULE, || format!("{outcome:?}"))?;
     let patience = stage.cluster.tuning().consistency_patience;
     // A node that does not own the key may try the silent owner first.
-    let forwarding = if stage.owners(key).contains(&node) {
+    let forwarding = if stage.cluster.owners_of(key).contains(&node) {
         Duration::ZERO
     } else {
         stage.trips(12) + Duration::from_millis(100)
@@ -224,9 +221,10 @@ pub(super) async fn probe_overflow(stage: &mut Stage) -> Checked {
     let count = limit + (1 << stage.rng.random_range(0..9));
     let meter = stage.cluster.meter();
     let written = stage.write_burst(writer, count, 10)?;
-    let is_owed = |node: usize| written.iter().filter(|one| stage.owners(&one.key).contains(&node)).count();
-    let left: u64 =
-        stage.others(writer).into_iter().map(|node| is_owed(node).saturating_sub(limit) as u64).sum();
+    let is_owed =
+        |node: usize| written.iter().filter(|one| stage.cluster.owners_of(&one.key).contains(&node)).count();
+    let others = stage.cluster.running_but(&[writer]);
+    let left: u64 = others.into_iter().map(|node| is_owed(node).saturating_sub(limit) as u64).sum();
     // Foreign writes get extra room.
     let least = if stage.cluster.owners() < stage.setup.nodes { 0 } else { left };
     meter.read().require("a queue overflows exactly at its limit", Count::Overflowed, least..=left)?;
@@ -264,7 +262,7 @@ pub(super) async fn probe_foreign_writes(stage: &mut Stage) -> Checked {
         Session::draw(&cache, Consistency::One, &mut stage.rng).set(&key, &value, &[]).await?;
         written.push(Written { key, value: value.into() });
     }
-    sleep(Duration::from_millis(stage.rng.random_range(100..900))).await;
+    sleep(stage.rng.millis(100..900)).await;
     stage.cluster.resume(writer);
     // The writes that overflowed are offered again in later passes.
     let bound = 2 * stage.cluster.tuning().sync_interval;

@@ -3,9 +3,7 @@
 
 use std::fmt::Debug;
 
-use super::stage::{Stage, require_elapsed};
-use crate::check::require;
-use crate::harness::prelude::*;
+use super::*;
 use crate::workload::{Order, Reuser, Scope, Session};
 
 const OPERATIONS: usize = 150;
@@ -85,7 +83,7 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
         require(is_right, "a healthy cluster answers like a single map", || {
             format!("{keys:?} at {} with {level:?}: {}", session.node(), difference.unwrap_or_default())
         })?;
-        let is_owner = keys.iter().all(|key| stage.owners(key).contains(&node));
+        let is_owner = keys.iter().all(|key| stage.cluster.owners_of(key).contains(&node));
         let is_local = level == Consistency::One && is_owner;
         let (rule, bound) = match (is_write, is_local) {
             // A node that does not own the key first learns that one owner lacks it.

@@ -2,9 +2,9 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use rumour::Event;
+use rumour::{Event, Status};
 
-use crate::check::{require, require_in};
+use crate::check::require;
 use crate::cluster::Meter;
 use crate::harness::prelude::*;
 
@@ -82,7 +82,7 @@ impl Stage {
             tombstones_limit: forces_out.then(|| rng.random_range(10..30)),
         };
         world.parameter("probe_cluster", setup);
-        world.network().set_faults(LinkFaults { latency_ms: setup.latency_ms, ..LinkFaults::NONE });
+        world.network().set_faults(LinkFaults::latency(setup.latency_ms));
         let tuning = Tuning {
             sync_interval: Duration::from_secs(setup.sync_interval_s),
             rebalance_after: Duration::from_secs(setup.rebalance_after_s),
@@ -92,9 +92,7 @@ impl Stage {
         };
         let world = setup.owners.into_iter().fold(world.clone(), World::with_replicas);
         let cluster = Cluster::new(world, setup.nodes + 1, tuning, Writers::Anyone);
-        for node in 0..cluster.len() {
-            cluster.limit_memory(node, MemoryLimit { bytes: setup.memory_bytes, policy: setup.policy });
-        }
+        cluster.limit_all(MemoryLimit { bytes: setup.memory_bytes, policy: setup.policy });
         Self {
             cluster,
             rng,
@@ -142,16 +140,10 @@ impl Stage {
     /// Waits until no node has a tombstone or an invalidation.
     pub(super) async fn await_removal(&self, bound: Duration) -> Checked {
         let remaining = || {
-            self.engines().find_map(|(node, engine)| {
-                let status = engine.status();
-                (status.tombstones + status.collection.invalidations > 0).then(|| {
-                    format!(
-                        "{} has {} tombstones: {:?}",
-                        node_name(node),
-                        status.tombstones,
-                        status.collection
-                    )
-                })
+            self.cluster.engines().find_map(|engine| {
+                let Status { node, tombstones, collection, .. } = engine.status();
+                (tombstones + collection.invalidations > 0)
+                    .then(|| format!("{node} has {tombstones} tombstones: {collection:?}"))
             })
         };
         self.within(REMOVES, bound, remaining).await
@@ -181,16 +173,16 @@ impl Stage {
         Duration::from_millis(count * 2 * (self.setup.latency_ms + 1) + 2)
     }
 
+    pub(super) fn engines(&self) -> impl Iterator<Item = (usize, Engine)> {
+        self.cluster.running().into_iter().filter_map(|node| Some((node, self.cluster.engine(node)?)))
+    }
+
     pub(super) fn cache(&self, node: usize) -> Result<Cache, CacheError> {
-        self.cluster.cache(node).ok_or(CacheError::Closed)
+        self.cluster.try_cache(node)
     }
 
     pub(super) fn engine(&self, node: usize) -> Result<Engine, CacheError> {
-        self.cluster.engine(node).ok_or(CacheError::Closed)
-    }
-
-    pub(super) fn engines(&self) -> impl Iterator<Item = (usize, Engine)> {
-        self.cluster.running().into_iter().filter_map(|node| Some((node, self.cluster.engine(node)?)))
+        self.cluster.try_engine(node)
     }
 
     /// Returns up to three different random nodes.
@@ -198,14 +190,6 @@ impl Stage {
         let mut nodes = self.cluster.running();
         nodes.shuffle(&mut self.rng);
         std::array::from_fn(|at| nodes[at])
-    }
-
-    pub(super) fn others(&self, node: usize) -> Vec<usize> {
-        self.cluster.running().into_iter().filter(|other| *other != node).collect()
-    }
-
-    pub(super) fn owners(&self, key: &str) -> Vec<usize> {
-        self.engines().filter(|(_, engine)| engine.holds(key.as_bytes())).map(|(node, _)| node).collect()
     }
 
     /// Returns a name that has not been used before.
@@ -218,7 +202,7 @@ impl Stage {
     pub(super) fn key_of(&mut self, prefix: &str, nodes: &[usize]) -> Result<String, Broken> {
         for _ in 0..1_000 {
             let key = self.name(prefix);
-            if nodes.iter().all(|node| self.owners(&key).contains(node)) {
+            if nodes.iter().all(|node| self.cluster.owners_of(&key).contains(node)) {
                 return Ok(key);
             }
         }
@@ -275,7 +259,7 @@ impl Stage {
 
     pub(super) fn undelivered_except_to(&self, excused: &[usize], written: &[Written]) -> Option<String> {
         written.iter().filter(|one| !self.was_evicted(&one.key)).find_map(|Written { key, value }| {
-            let mut owners = self.owners(key).into_iter().filter(|node| !excused.contains(node));
+            let mut owners = self.cluster.owners_of(key).into_iter().filter(|node| !excused.contains(node));
             let lacking = owners.find(|node| self.stored(*node, key).as_ref() != Some(value));
             lacking.map(|node| format!("{} lacks {key}", node_name(node)))
         })
@@ -284,11 +268,8 @@ impl Stage {
     /// Describes a value that a node still stores, although it was deleted, invalidated or replaced.
     pub(super) fn survivor(&self, removed: &[Written]) -> Option<String> {
         removed.iter().find_map(|Written { key, value }| {
-            let holder = self
-                .cluster
-                .running()
-                .into_iter()
-                .find(|node| self.stored(*node, key).as_ref() == Some(value));
+            let mut nodes = self.cluster.running().into_iter();
+            let holder = nodes.find(|node| self.stored(*node, key).as_ref() == Some(value));
             holder.map(|node| format!("{} still stores {key}", node_name(node)))
         })
     }
