@@ -65,7 +65,7 @@ impl Runtime {
             None => None,
         };
         let inbox = Arc::new(Inbox::default());
-        let transport = Transport::open_with(transport_config, config.network.clone(), inbox.clone())
+        let transport = Transport::open_with(transport_config, config.network, inbox.clone())
             .map_err(|error| NodeError::Transport(error.to_string()))?;
 
         let me = transport.info().clone();

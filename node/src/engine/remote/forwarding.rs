@@ -12,8 +12,8 @@ use crate::base::consistency::Consistency;
 use crate::cluster::slot::slot_of;
 use crate::engine::{Access, Engine, Intent, PinGuard};
 use crate::protocols::forwarding::{
-    Executor, ForwardedAnswer, ForwardedCommands, ForwardingService, SlotVisit, TurnUse, UNDECLARED_SLOT,
-    Work,
+    ExecutingNode, ForwardedAnswer, ForwardedCommands, ForwardingService, SlotVisit, TurnUse,
+    UNDECLARED_SLOT, Work,
 };
 use crate::protocols::reads::Wanted;
 
@@ -148,7 +148,7 @@ impl Engine {
             return SlotVisit::default();
         }
         let mut slots = self.gated_slots(keys.iter().copied());
-        self.forwarding().enter(&mut slots, Executor::Here).await
+        self.forwarding().enter(&mut slots, ExecutingNode::Here).await
     }
 
     /// Enters the gate for a routed job, and waits until its primary has the earlier writes of this node's clients.
@@ -158,7 +158,7 @@ impl Engine {
             // The running commands have not entered the gate.
             drop(self.execution_lock().exclusive());
         }
-        let visit = forwarding.enter(&mut slots, Executor::Peer(primary.info().incarnation)).await;
+        let visit = forwarding.enter(&mut slots, ExecutingNode::Peer(primary.info().incarnation)).await;
         // The barrier skips a primary that lags, which may catch up with only its older writes meanwhile.
         let was_lagging = self.routing().is_lagging(primary);
         self.routing().barrier().await;

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use super::prober::Prober;
-use super::{Executor, ForwardingService, SlotVisit};
+use super::{ExecutingNode, ForwardingService, SlotVisit};
 use crate::base::timeouts::{LAG_LIMIT, SILENCE_LIMIT};
 use crate::protocols::reads::RECHECK_INTERVAL;
 
@@ -42,7 +42,7 @@ impl ForwardingService {
     }
 
     /// Enters the gate. The caller must hold no other visit.
-    pub(crate) async fn enter(&self, slots: &mut [u16], executor: Executor) -> SlotVisit {
+    pub(crate) async fn enter(&self, slots: &mut [u16], executor: ExecutingNode) -> SlotVisit {
         slots.sort_unstable();
         let mut visit = SlotVisit::default();
         for slot in slots {
@@ -51,7 +51,7 @@ impl ForwardingService {
         visit
     }
 
-    pub(super) async fn enter_slot(&self, visit: &mut SlotVisit, slot: u16, executor: Executor) {
+    pub(super) async fn enter_slot(&self, visit: &mut SlotVisit, slot: u16, executor: ExecutingNode) {
         let Some(admitted) = self.gate.enter_or_queue(visit, slot, executor) else { return };
         match Box::pin(self.await_admission(slot, admitted)).await {
             Some(entered) => visit.append(entered),
@@ -74,7 +74,7 @@ impl ForwardingService {
     }
 
     fn is_held_for_unreachable(&self, slot: u16) -> bool {
-        let Some(Executor::Peer(incarnation)) = self.gate.executor_of(slot) else { return false };
+        let Some(ExecutingNode::Peer(incarnation)) = self.gate.executor_of(slot) else { return false };
         let Some(peer) = self.peers.by_incarnation(incarnation) else { return true };
         self.prober(&peer).silence(Instant::now()) >= Some(unreachable_after(&peer))
     }

@@ -19,7 +19,7 @@ const STRIPES: usize = 256;
 
 /// The node that executes a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Executor {
+pub(crate) enum ExecutingNode {
     Here,
     /// The peer with this incarnation.
     Peer(u64),
@@ -34,9 +34,9 @@ pub(crate) struct Gate {
 #[derive(Debug)]
 struct HeldSlot {
     slot: u16,
-    executor: Executor,
+    executor: ExecutingNode,
     holders: usize,
-    waiters: Vec<(Executor, oneshot::Sender<SlotVisit>)>,
+    waiters: Vec<(ExecutingNode, oneshot::Sender<SlotVisit>)>,
 }
 
 /// The slots that some requests have entered. Dropping it leaves them.
@@ -68,12 +68,17 @@ impl Gate {
     }
 
     /// Returns the executor of a slot's writes in flight.
-    pub(super) fn executor_of(&self, slot: u16) -> Option<Executor> {
+    pub(super) fn executor_of(&self, slot: u16) -> Option<ExecutingNode> {
         self.stripe(slot).iter().find(|held| held.slot == slot).map(|held| held.executor)
     }
 
     /// Adds a slot to `visit`, unless that needs a wait. All slots of a visit have the same executor.
-    pub(crate) fn try_enter(self: &Arc<Self>, visit: &mut SlotVisit, slot: u16, executor: Executor) -> bool {
+    pub(crate) fn try_enter(
+        self: &Arc<Self>,
+        visit: &mut SlotVisit,
+        slot: u16,
+        executor: ExecutingNode,
+    ) -> bool {
         self.enter_or(visit, slot, executor, |_| ()).is_none()
     }
 
@@ -83,7 +88,7 @@ impl Gate {
         self: &Arc<Self>,
         visit: &mut SlotVisit,
         slot: u16,
-        executor: Executor,
+        executor: ExecutingNode,
     ) -> Option<oneshot::Receiver<SlotVisit>> {
         self.enter_or(visit, slot, executor, |held| {
             let (admit, admitted) = oneshot::channel();
@@ -96,7 +101,7 @@ impl Gate {
         self: &Arc<Self>,
         visit: &mut SlotVisit,
         slot: u16,
-        executor: Executor,
+        executor: ExecutingNode,
         refused: impl FnOnce(&mut HeldSlot) -> R,
     ) -> Option<R> {
         let place = visit.slots.binary_search(&slot).err().filter(|_| !visit.skipped.contains(&slot))?;
@@ -177,7 +182,7 @@ impl Drop for SlotVisit {
 mod tests {
     use super::*;
 
-    fn enter(gate: &Arc<Gate>, executor: Executor) -> Result<SlotVisit, oneshot::Receiver<SlotVisit>> {
+    fn enter(gate: &Arc<Gate>, executor: ExecutingNode) -> Result<SlotVisit, oneshot::Receiver<SlotVisit>> {
         let mut visit = SlotVisit::default();
         gate.enter_or_queue(&mut visit, 7, executor).map_or(Ok(visit), Err)
     }
@@ -185,16 +190,17 @@ mod tests {
     #[test]
     fn executors_share_a_slot_in_turns() {
         let gate = Arc::default();
-        let first = [enter(&gate, Executor::Peer(1)), enter(&gate, Executor::Peer(1))].map(Result::unwrap);
-        let mut here = enter(&gate, Executor::Here).expect_err("a peer has the slot");
-        let mut later = enter(&gate, Executor::Peer(1)).expect_err("it must not overtake a waiter");
-        assert!(gate.try_enter(&mut SlotVisit::default(), 7 + STRIPES as u16, Executor::Here));
+        let first =
+            [enter(&gate, ExecutingNode::Peer(1)), enter(&gate, ExecutingNode::Peer(1))].map(Result::unwrap);
+        let mut here = enter(&gate, ExecutingNode::Here).expect_err("a peer has the slot");
+        let mut later = enter(&gate, ExecutingNode::Peer(1)).expect_err("it must not overtake a waiter");
+        assert!(gate.try_enter(&mut SlotVisit::default(), 7 + STRIPES as u16, ExecutingNode::Here));
 
         drop(first);
         let visit = here.try_recv().expect("it is the oldest waiter");
         assert!(later.try_recv().is_err());
         drop(visit);
-        assert_eq!(gate.executor_of(7), Some(Executor::Peer(1)));
+        assert_eq!(gate.executor_of(7), Some(ExecutingNode::Peer(1)));
         drop(later);
         assert_eq!(gate.executor_of(7), None);
     }
@@ -202,9 +208,9 @@ mod tests {
     #[test]
     fn waiter_that_has_gone_blocks_nobody() {
         let gate = Arc::default();
-        let first = enter(&gate, Executor::Here).expect("the slot is free");
-        let gone = enter(&gate, Executor::Peer(1));
-        let mut last = enter(&gate, Executor::Peer(2)).expect_err("this node has the slot");
+        let first = enter(&gate, ExecutingNode::Here).expect("the slot is free");
+        let gone = enter(&gate, ExecutingNode::Peer(1));
+        let mut last = enter(&gate, ExecutingNode::Peer(2)).expect_err("this node has the slot");
         drop(gone);
         drop(first);
         assert!(last.try_recv().is_ok());

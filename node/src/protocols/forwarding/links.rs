@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::prober::Prober;
 use super::queue::{OwnerQueue, PACING};
 use super::turns::ForwardingTurns;
-use super::{Executor, Work};
+use super::{ExecutingNode, Work};
 use crate::cluster::placement::{Owners, Share};
 use crate::cluster::slot::SLOTS;
 use crate::protocols::peers::send_queue::{Health, Patience};
@@ -179,11 +179,11 @@ impl Links {
     pub(super) fn latest_executor(
         &self,
         slot: u16,
-        in_flight: Option<Executor>,
+        in_flight: Option<ExecutingNode>,
         now: Instant,
     ) -> Option<u64> {
         match in_flight {
-            Some(Executor::Peer(incarnation)) => Some(incarnation),
+            Some(ExecutingNode::Peer(incarnation)) => Some(incarnation),
             _ => self.affinity(slot, now).map(|affinity| affinity.incarnation),
         }
     }
@@ -193,7 +193,7 @@ impl Links {
     pub(super) fn choose(
         &self,
         slots: &(impl Iterator<Item = u16> + Clone),
-        executor: Option<Executor>,
+        executor: Option<ExecutingNode>,
         work: &Work,
         failures: impl Fn(u64) -> usize,
         now: Instant,

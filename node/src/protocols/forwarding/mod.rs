@@ -38,7 +38,7 @@ use crate::protocols::peers::send_queue::{Health, Patience};
 use crate::replica::Replica;
 
 pub(crate) use commands::{ForwardedAnswer, ForwardedCommands};
-pub(crate) use gate::{Executor, SlotVisit, UNDECLARED_SLOT};
+pub(crate) use gate::{ExecutingNode, SlotVisit, UNDECLARED_SLOT};
 pub(crate) use messages::{
     AwaitDelivery, AwaitReplication, Execute, Executed, ForwardedOutcome, HasMerged, Outcomes, Work,
 };

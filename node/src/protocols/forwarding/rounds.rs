@@ -14,7 +14,7 @@ use super::commands::{ForwardedAnswer, ForwardedCommands, Part};
 use super::queue::CommandBatch;
 use super::sender::LinkSender;
 use super::turns::{EarlierTurns, ForwardingTurn, TurnUse};
-use super::{Executor, ForwardingService, SlotVisit, Work};
+use super::{ExecutingNode, ForwardingService, SlotVisit, Work};
 use crate::base::timeouts::LAG_LIMIT;
 use crate::base::traces::Tracer;
 use crate::protocols::peers::send_queue::Health;
@@ -138,7 +138,7 @@ impl ForwardingService {
         updated.sort_unstable();
         for (slot, index) in updated {
             let part = &mut forwarded.parts[usize::from(index)];
-            self.enter_slot(&mut part.visit, slot, Executor::Peer(part.incarnation)).await;
+            self.enter_slot(&mut part.visit, slot, ExecutingNode::Peer(part.incarnation)).await;
         }
     }
 

@@ -234,7 +234,7 @@ impl ForeignCopies<'_> {
             match self.version_without_debt(key).filter(|_| delivery.reaches(Consistency::Quorum)) {
                 None => self.replica.store.evict_foreign(key, |key| is_needed(key, Consistency::One)),
                 version => {
-                    _ = self.replica.store.release(key, version, |key| is_needed(key, Consistency::Quorum))
+                    self.replica.store.release(key, version, |key| is_needed(key, Consistency::Quorum));
                 }
             }
         }

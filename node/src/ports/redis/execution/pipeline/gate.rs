@@ -8,7 +8,7 @@ use crate::ports::redis::command::Command;
 use crate::ports::redis::command_table::COMMANDS;
 use crate::ports::redis::execution::executor::Executor;
 use crate::ports::redis::protocol::Args;
-use crate::protocols::forwarding::{Executor, SlotVisit};
+use crate::protocols::forwarding::{ExecutingNode, SlotVisit};
 
 type Slots = SmallVec<[u16; 8]>;
 
@@ -64,7 +64,7 @@ impl Pipeline {
         let gate = &self.executor.session.engine.forwarding().gate;
         let visit = &mut self.gate.visit;
         self.gate.wanted =
-            slots.filter(|slots| !slots.iter().all(|slot| gate.try_enter(visit, *slot, Executor::Here)));
+            slots.filter(|slots| !slots.iter().all(|slot| gate.try_enter(visit, *slot, ExecutingNode::Here)));
         self.gate.wanted.is_none()
     }
 
@@ -72,7 +72,8 @@ impl Pipeline {
     pub(super) async fn await_slots(&mut self) -> bool {
         let Some(mut slots) = self.gate.wanted.take() else { return false };
         self.gate.visit = SlotVisit::default();
-        self.gate.visit = self.executor.session.engine.forwarding().enter(&mut slots, Executor::Here).await;
+        self.gate.visit =
+            self.executor.session.engine.forwarding().enter(&mut slots, ExecutingNode::Here).await;
         true
     }
 

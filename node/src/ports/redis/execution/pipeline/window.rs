@@ -20,7 +20,7 @@ use crate::ports::redis::execution::forwardable::{encode, is_short, needs_no_own
 use crate::ports::redis::execution::plan::Tried;
 use crate::ports::redis::protocol::{Args, OwnedArgs, Protocol};
 use crate::ports::redis::session::Session;
-use crate::protocols::forwarding::{Executor, ForwardedAnswer, ForwardedCommands, TurnUse, Work};
+use crate::protocols::forwarding::{ExecutingNode, ForwardedAnswer, ForwardedCommands, TurnUse, Work};
 use crate::protocols::routing::Job;
 
 /// Maximum size of a short request. A longer one would delay the others in its batch.
@@ -207,7 +207,7 @@ impl Pipeline {
         let gate = &engine.forwarding().gate;
         if needs_nothing
             && (!step.command.has(flag::WRITE)
-                || gate.try_enter(&mut self.gate.visit, step.slot, Executor::Here))
+                || gate.try_enter(&mut self.gate.visit, step.slot, ExecutingNode::Here))
         {
             return Stepped::Ready;
         }
