@@ -1,4 +1,4 @@
-//! Cluster states, the messages in which nodes exchange their cluster state, and how they are handled.
+//! The messages in which nodes exchange their cluster state, and how they are handled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::{Either, select};
 use rumour_transport::{NodeId, Peer};
 use tokio::sync::{Notify, oneshot};
@@ -88,8 +89,8 @@ impl RoutingService {
         drop(links);
 
         let prober = self.forwarding.prober(peer);
-        let sender = JobSender { service: self.clone(), link: Arc::downgrade(&link), prober };
-        self.peers.spawn(async move { send_batches(&sender, &wake).await });
+        let sender = JobSender { service: self.clone(), link: Arc::downgrade(&link), prober, wake };
+        self.peers.spawn(async move { send_batches(&sender, &sender.wake).await });
         link
     }
 }
@@ -99,9 +100,23 @@ struct JobSender {
     service: Arc<RoutingService>,
     link: Weak<Link>,
     prober: Arc<Prober>,
+    wake: Arc<Notify>,
 }
 
 impl JobSender {
+    /// Probes a quiet primary. It counts as late meanwhile, so that the jobs which arrive share one batch.
+    async fn responds(&self) -> bool {
+        let mut probe = pin!(self.prober.responds(QUIET_LIMIT, SILENCE_LIMIT));
+        if let Some(responds) = probe.as_mut().now_or_never() {
+            return responds;
+        }
+        self.with_queue(|queue| queue.patience.late = Duration::ZERO);
+        let responds = probe.await;
+        self.with_queue(|queue| queue.patience = PATIENCE);
+        self.wake.notify_one();
+        responds
+    }
+
     /// Sends jobs, and closes the connection if the primary falls silent.
     async fn exchange(&self, jobs: Vec<(Job, Payload)>) -> Vec<PackedOutcome> {
         let peer = &self.prober.peer;
@@ -125,7 +140,7 @@ impl BatchSender for JobSender {
     }
 
     async fn deliver(&self, mut batch: JobBatch, _: Patience, taken_at: Instant) {
-        if !self.prober.responds(QUIET_LIMIT, SILENCE_LIMIT).await {
+        if !self.responds().await {
             close_silent(&self.prober.peer);
         }
         batch.retain(|(_, done)| !done.is_closed());

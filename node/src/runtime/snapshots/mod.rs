@@ -293,7 +293,9 @@ impl Snapshots {
                 self.archive()?.read_part(id, &writer, number, Some(range)).await.map(Reply::Read)
             }
             Request::Load(located, configuration) => self.load_for(*located, configuration)?.await,
-            Request::Predecessor => Ok(Reply::Predecessor(self.start.lock().writer.clone())),
+            Request::Predecessor => {
+                self.archive().map(|_| Reply::Predecessor(self.start.lock().writer.clone()))
+            }
             Request::CompleteUntil => Ok(Reply::CompleteUntil(self.complete_until())),
             Request::LatestUnits => Ok(self.report_latest_units()),
             Request::Loaded => Ok(Reply::Loaded(self.loaded.get().copied())),
