@@ -37,9 +37,7 @@ use crate::base::lock_order::Mutex;
 use crate::base::traces::TraceParent;
 use crate::cluster::slot_set::SlotSet;
 use crate::protocols::Services;
-use crate::protocols::rate_limits::RateLimitService;
 use crate::replica::Replica;
-use crate::replica::crdt_actors::CrdtActors;
 use crate::replica::outbox::AckTracker;
 use crate::replica::tracking::{ListenerGuard, Recipient};
 
@@ -153,14 +151,6 @@ impl Engine {
     #[inline]
     pub(crate) fn services(&self) -> &Services {
         &self.links.services
-    }
-
-    pub(crate) fn crdt_actors(&self) -> &CrdtActors {
-        &self.inner.crdt_actors
-    }
-
-    pub(crate) fn rate_limits(&self) -> &Arc<RateLimitService> {
-        &self.services().rate_limits
     }
 
     /// Returns the running node, or `None` once it has been dropped.

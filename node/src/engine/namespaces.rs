@@ -90,7 +90,7 @@ impl Engine {
         let Some((namespace, limit)) = self.inner.namespaces.now().limit(key) else { return true };
         let quota = Quota::per_second(limit);
         let id = KeyId::of(b"\xffloaded bytes", quota, &namespace.to_be_bytes());
-        self.rate_limits().check_internal(id, quota, (key.len() + value_bytes) as u64)
+        self.services().rate_limits.check_internal(id, quota, (key.len() + value_bytes) as u64)
     }
 
     /// Removes a namespace, so that its keys follow the same rules as other keys. Returns whether it existed.

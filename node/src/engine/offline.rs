@@ -50,15 +50,11 @@ pub(super) fn offline_replica(
         weight: std::num::NonZeroU16::MIN,
         zone: String::new(),
     };
-    let rebalance_after = Tuning::default().rebalance_after;
-    let founding = Founding::Others;
-    let replicas = Replicas::All;
-    let trial = std::time::Duration::ZERO;
     let cluster_settings = ClusterConfigSettings {
-        founding,
-        replicas,
-        rebalance_after,
-        trial,
+        founding: Founding::Others,
+        replicas: Replicas::All,
+        rebalance_after: Tuning::default().rebalance_after,
+        trial: std::time::Duration::ZERO,
         accept_loss_after: None,
         locks: LockSettings::default(),
     };

@@ -30,15 +30,11 @@ use crate::replica::error::CacheError;
 #[derive(Debug, Clone)]
 #[must_use = "nothing happens until one of its methods is awaited"]
 pub struct Counter<'a> {
-    cache: &'a Cache,
-    key: Bytes,
+    pub(super) cache: &'a Cache,
+    pub(super) key: Bytes,
 }
 
-impl<'a> Counter<'a> {
-    pub(super) fn new(cache: &'a Cache, key: Bytes) -> Self {
-        Self { cache, key }
-    }
-
+impl Counter<'_> {
     /// Adds to the number, which starts at zero, and returns the new total as this node knows it. The total
     /// may lack additions from other nodes that have not arrived yet.
     ///

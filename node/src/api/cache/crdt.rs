@@ -75,7 +75,7 @@ struct Write {
 impl Write {
     /// Returns the current siblings if the state was refused, and gives the caller its turn back.
     async fn send(self, update: Update<'static>) -> (Result<Option<Vec<Sibling>>, CacheError>, CallerGuard) {
-        let actors = self.cache.engine.crdt_actors();
+        let actors = &self.cache.engine.replica().crdt_actors;
         // Record the update first, because a write that is unconfirmed may still take effect.
         actors.record(&self.key, self.next);
         let outcome: Result<Option<Vec<Sibling>>, CacheError> = self.cache.update(&self.key, update).await;
@@ -141,7 +141,7 @@ impl<T: CvRDT, C: Encode<T> + Decode<T>> Crdt<'_, T, C> {
         mut initial: impl FnMut() -> T,
         mut change: impl FnMut(&mut T, u64) -> R,
     ) -> Result<R, CacheError> {
-        let actors = self.cache.engine.crdt_actors();
+        let actors = &self.cache.engine.replica().crdt_actors;
         let mut caller = self.cache.await_earlier_updates(&self.key).await?;
         let last = actors.last_update(&self.key);
         let mut siblings: Vec<Sibling> = self.cache.query(&self.key, Query::Siblings).await?;

@@ -29,15 +29,11 @@ use crate::replica::error::CacheError;
 #[derive(Debug, Clone)]
 #[must_use = "nothing happens until one of its methods is awaited"]
 pub struct HyperLogLog<'a> {
-    cache: &'a Cache,
-    key: Bytes,
+    pub(super) cache: &'a Cache,
+    pub(super) key: Bytes,
 }
 
-impl<'a> HyperLogLog<'a> {
-    pub(super) fn new(cache: &'a Cache, key: Bytes) -> Self {
-        Self { cache, key }
-    }
-
+impl HyperLogLog<'_> {
     /// Adds elements, creating the key if necessary. Returns whether the HyperLogLog changed. It never changes for
     /// an element that it has seen, and changes less often for a new one as it grows.
     ///

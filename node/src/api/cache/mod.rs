@@ -247,11 +247,8 @@ impl Cache {
     /// See [`CacheError`]: nothing was deleted, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool, CacheError> {
         if self.engine.goes_to_source(key.as_ref()) {
-            return Ok(self
-                .engine
-                .write_to_sources(vec![(Bytes::copy_from_slice(key.as_ref()), None)], None, Duration::ZERO)
-                .await?
-                > 0);
+            let delete = (Bytes::copy_from_slice(key.as_ref()), None);
+            return Ok(self.engine.write_to_sources(vec![delete], None, Duration::ZERO).await? > 0);
         }
         self.update(key.as_ref(), Update::Delete).await
     }
@@ -284,44 +281,44 @@ impl Cache {
     /// Returns a handle to the [`Counter`] stored at `key`, without reading or writing it.
     /// For a borrowed key, write `cache.key(id).counter()`.
     pub fn counter(&self, key: impl Into<Bytes>) -> Counter<'_> {
-        Counter::new(self, key.into())
+        Counter { cache: self, key: key.into() }
     }
 
     /// Returns a handle to the set stored at `key`, without reading or writing it. See [`SetOf`].
     /// For a borrowed key, write `cache.key(id).set_of()`.
     pub fn set_of(&self, key: impl Into<Bytes>) -> SetOf<'_> {
-        SetOf::new(self, key.into())
+        SetOf { cache: self, key: key.into() }
     }
 
     /// Returns a handle to the [`Map`] stored at `key`, without reading or writing it.
     /// For a borrowed key, write `cache.key(id).map()`.
     pub fn map(&self, key: impl Into<Bytes>) -> Map<'_> {
-        Map::new(self, key.into())
+        Map { cache: self, key: key.into() }
     }
 
     /// Returns a handle to the [`SortedSet`] stored at `key`, without reading or writing it.
     /// For a borrowed key, write `cache.key(id).sorted_set()`.
     pub fn sorted_set(&self, key: impl Into<Bytes>) -> SortedSet<'_> {
-        SortedSet::new(self, key.into())
+        SortedSet { cache: self, key: key.into() }
     }
 
     /// Returns a handle to the [`HyperLogLog`] stored at `key`, without reading or writing it.
     /// For a borrowed key, write `cache.key(id).hyperloglog()`.
     pub fn hyperloglog(&self, key: impl Into<Bytes>) -> HyperLogLog<'_> {
-        HyperLogLog::new(self, key.into())
+        HyperLogLog { cache: self, key: key.into() }
     }
 
     /// Returns a handle to the [`List`] stored at `key`, without reading or writing it.
     /// For a borrowed key, write `cache.key(id).list()`.
     pub fn list(&self, key: impl Into<Bytes>) -> List<'_> {
-        List::new(self, key.into())
+        List { cache: self, key: key.into() }
     }
 
     /// Returns a handle to the multi-value register stored at `key`, without reading or writing it. See
     /// [`Values`].
     /// For a borrowed key, write `cache.key(id).values()`.
     pub fn values(&self, key: impl Into<Bytes>) -> Values<'_> {
-        Values::new(self, key.into())
+        Values { cache: self, key: key.into() }
     }
 
     /// Deletes every key written before now, across the whole cluster. Other nodes apply the flush when they

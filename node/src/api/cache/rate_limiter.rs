@@ -48,7 +48,7 @@ impl Cache {
     /// if their limits differ.
     #[must_use]
     pub fn rate_limiter(&self, name: impl Into<Bytes>, quota: Quota) -> RateLimiter {
-        RateLimiter { service: self.engine.rate_limits().clone(), name: name.into(), quota }
+        RateLimiter { service: self.engine.services().rate_limits.clone(), name: name.into(), quota }
     }
 }
 

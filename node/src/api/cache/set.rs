@@ -35,15 +35,11 @@ use crate::replica::error::CacheError;
 #[derive(Debug, Clone)]
 #[must_use = "nothing happens until one of its methods is awaited"]
 pub struct SetOf<'a> {
-    cache: &'a Cache,
-    key: Bytes,
+    pub(super) cache: &'a Cache,
+    pub(super) key: Bytes,
 }
 
-impl<'a> SetOf<'a> {
-    pub(super) fn new(cache: &'a Cache, key: Bytes) -> Self {
-        Self { cache, key }
-    }
-
+impl SetOf<'_> {
     /// Inserts a member, and returns whether it is new.
     ///
     /// # Errors

@@ -39,15 +39,11 @@ use crate::replica::error::CacheError;
 #[derive(Debug, Clone)]
 #[must_use = "nothing happens until one of its methods is awaited"]
 pub struct SortedSet<'a> {
-    cache: &'a Cache,
-    key: Bytes,
+    pub(super) cache: &'a Cache,
+    pub(super) key: Bytes,
 }
 
-impl<'a> SortedSet<'a> {
-    pub(super) fn new(cache: &'a Cache, key: Bytes) -> Self {
-        Self { cache, key }
-    }
-
+impl SortedSet<'_> {
     /// Sets the score of a member, and returns whether the member is new. The score may be infinite. NaN is
     /// rejected with [`CacheError::NotANumber`].
     ///

@@ -31,15 +31,11 @@ use crate::replica::error::CacheError;
 #[derive(Debug, Clone)]
 #[must_use = "nothing happens until one of its methods is awaited"]
 pub struct Values<'a> {
-    cache: &'a Cache,
-    key: Bytes,
+    pub(super) cache: &'a Cache,
+    pub(super) key: Bytes,
 }
 
-impl<'a> Values<'a> {
-    pub(super) fn new(cache: &'a Cache, key: Bytes) -> Self {
-        Self { cache, key }
-    }
-
+impl Values<'_> {
     /// Replaces all values that this node has seen with `value`.
     ///
     /// # Errors

@@ -51,10 +51,11 @@ pub(crate) fn tagged(tag: &[u8]) -> Result<Scope, CacheError> {
 /// # Errors
 /// [`CacheError::NotInvalidated`].
 pub(crate) fn beginning(prefix: Bytes) -> Result<Scope, CacheError> {
-    let is_one = (1..=KEY_BYTES_LIMIT).contains(&prefix.len());
-    check(is_one, || {
-        format!("a prefix must have 1 to {KEY_BYTES_LIMIT} bytes; to drop all keys, flush them")
-    })?;
+    if !(1..=KEY_BYTES_LIMIT).contains(&prefix.len()) {
+        let problem =
+            format!("a prefix must have 1 to {KEY_BYTES_LIMIT} bytes; to drop all keys, flush them");
+        return Err(CacheError::NotInvalidated { problem });
+    }
     Ok(Scope::Prefix(prefix))
 }
 
@@ -63,14 +64,13 @@ pub(crate) fn beginning(prefix: Bytes) -> Result<Scope, CacheError> {
 /// # Errors
 /// [`CacheError::NotInvalidated`].
 pub(crate) fn matching(pattern: Bytes) -> Result<Scope, CacheError> {
-    let is_one = pattern.len() <= KEY_BYTES_LIMIT && glob::has_literal(&pattern);
-    let problem = || {
-        format!(
+    if pattern.len() > KEY_BYTES_LIMIT || !glob::has_literal(&pattern) {
+        let problem = format!(
             "a pattern must have at most {KEY_BYTES_LIMIT} bytes and contain more than wildcards; to drop \
              all keys, flush them"
-        )
-    };
-    check(is_one, problem)?;
+        );
+        return Err(CacheError::NotInvalidated { problem });
+    }
     Ok(Scope::Pattern(pattern))
 }
 
@@ -181,10 +181,6 @@ impl Engine {
         }
         Ok(written)
     }
-}
-
-fn check(holds: bool, problem: impl FnOnce() -> String) -> Result<(), CacheError> {
-    if holds { Ok(()) } else { Err(CacheError::NotInvalidated { problem: problem() }) }
 }
 
 #[cfg(test)]

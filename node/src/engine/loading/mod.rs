@@ -16,7 +16,7 @@ use super::{Access, Engine};
 use crate::base::consistency::Consistency;
 use crate::replica::LATEST;
 use crate::replica::error::CacheError;
-use crate::replica::loads::{Known, LoadDecision, LoadOutcome, LoadStart, StaleUse};
+use crate::replica::loads::{Known, LoadDecision, LoadStart, StaleUse};
 use crate::replica::namespace::Counted;
 
 impl Engine {
@@ -43,17 +43,6 @@ impl Engine {
             Instant::now(),
             begin,
         )
-    }
-
-    /// Ends the turn of the caller that acts for this node, and sends `outcome` to the waiting callers.
-    pub(crate) fn finish_load_turn(&self, number: u64, outcome: LoadOutcome) {
-        if let Some(ended) = self.inner.loading.wanted.end(number, self.inner.incarnation, None) {
-            ended.notify_waiters(outcome);
-        }
-    }
-
-    pub(crate) fn renew_load_turn(&self, number: u64) {
-        self.inner.loading.wanted.renew(number, self.inner.incarnation, Instant::now());
     }
 
     /// Returns the latest write of `key` that this node knows, for a lease request. Callers that arrive after

@@ -312,8 +312,11 @@ impl LoadTurn {
             // A near copy, or a fetch that began during the load, would show the earlier state.
             self.engine.note_remote_writes(once(&self.key[..]));
         }
-        if let Some(number) = self.number.take() {
-            self.engine.finish_load_turn(number, outcome);
+        let replica = &self.engine.inner;
+        if let Some(number) = self.number.take()
+            && let Some(ended) = replica.loading.wanted.end(number, replica.incarnation, None)
+        {
+            ended.notify_waiters(outcome);
         }
     }
 
@@ -326,7 +329,9 @@ impl LoadTurn {
         let before = self.renewal.replace(tokio::spawn(async move {
             while Instant::now() < until {
                 sleep(RENEW_INTERVAL).await;
-                number.iter().for_each(|number| engine.renew_load_turn(*number));
+                if let Some(number) = number {
+                    engine.inner.loading.wanted.renew(number, engine.inner.incarnation, Instant::now());
+                }
                 if let Some(grant) = grant {
                     engine.services().loading.renew(grant).await;
                 }

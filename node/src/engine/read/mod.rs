@@ -31,7 +31,7 @@ impl Engine {
 
     /// The non-generic body of [`read`](Self::read), so that it is compiled only once.
     fn look(&self, key: &[u8], look: &mut dyn FnMut(Option<View<'_>>)) {
-        if self.has_snapshots()
+        if !self.snapshots.is_empty()
             && let Some(entry) = self.snapshot(key)
         {
             return self.look_at(key, entry, look);

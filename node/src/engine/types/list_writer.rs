@@ -107,10 +107,7 @@ impl ListWriter<'_, '_> {
     /// See [`ListWriter`].
     pub fn pop(&mut self, end: End, count: usize, mut each: impl FnMut(&[u8])) -> Result<usize, CacheError> {
         let visit = |element: &Element<'_>| each(element.value);
-        self.remove(|list| match end {
-            End::Head => list.iter().take(count).inspect(visit).collect(),
-            End::Tail => list.iter().rev().take(count).inspect(visit).collect(),
-        })
+        self.remove(|list| end.elements(list).take(count).inspect(visit).collect())
     }
 
     /// Replaces the value of the element with this rank. Returns whether there is such an element.

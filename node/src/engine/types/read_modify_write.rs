@@ -1,17 +1,8 @@
 //! The engine's part of the read-modify-writes of the embedding API.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 
-use crate::engine::{Engine, SetExpiry, Ttl, Writer};
-use crate::replica::update_turns::UpdateTurns;
-
-impl Engine {
-    pub(crate) fn update_turns(&self) -> &Arc<UpdateTurns> {
-        &self.services().update_turns
-    }
-}
+use crate::engine::{SetExpiry, Ttl, Writer};
 
 impl Writer<'_> {
     /// Sets a value that was computed from the present one. It keeps the tags, and by default the expiry.

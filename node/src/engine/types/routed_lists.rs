@@ -159,10 +159,7 @@ impl Engine {
         // Reading through `write` shows that the source can be changed, before the destination is.
         let found = self.write(source, |key| {
             let writer = key.list()?;
-            let element = writer.get().and_then(|list| match from {
-                End::Head => list.iter().next(),
-                End::Tail => list.iter().next_back(),
-            });
+            let element = writer.get().and_then(|list| from.elements(list).next());
             Ok::<_, CacheError>(
                 element.map(|it| (Bytes::copy_from_slice(it.value), Selection::from_iter([it]))),
             )

@@ -35,17 +35,6 @@ enum Shown {
 }
 
 impl Shown {
-    /// Returns the number of elements, or 1 for a value that is not a collection.
-    fn len(&self) -> usize {
-        match self {
-            Self::Text(_) => 1,
-            Self::Members(names) => names.len(),
-            Self::Sorted(scores) => scores.len(),
-            Self::Map(fields) => fields.len(),
-            Self::Shared(fields) => fields.len(),
-        }
-    }
-
     /// Returns the approximate memory size of the value once stored, in bytes.
     fn bytes(&self) -> usize {
         match self {
@@ -90,8 +79,15 @@ impl ValueCopy {
         Self { shown, expiry, is_persistent, tags: view.tags().clone(), database: None }
     }
 
+    /// Returns the number of elements, or 1 for a value that is not a collection.
     pub(crate) fn elements(&self) -> usize {
-        self.shown.len()
+        match &self.shown {
+            Shown::Text(_) => 1,
+            Shown::Members(names) => names.len(),
+            Shown::Sorted(scores) => scores.len(),
+            Shown::Map(fields) => fields.len(),
+            Shown::Shared(fields) => fields.len(),
+        }
     }
 
     pub(crate) fn put(&self, key: &mut Writer<'_>) -> Result<(), CacheError> {

@@ -60,10 +60,6 @@ impl Engine {
         std::mem::take(&mut self.snapshots)
     }
 
-    pub(in crate::engine) fn has_snapshots(&self) -> bool {
-        !self.snapshots.is_empty()
-    }
-
     #[cold]
     pub(in crate::engine) fn snapshot(&self, key: &[u8]) -> Option<&Entry> {
         self.snapshots.iter().find(|(copied, _)| copied == key).map(|(_, entry)| entry)

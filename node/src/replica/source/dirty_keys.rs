@@ -20,7 +20,7 @@ const OVERHEAD_BYTES: usize = 256;
 /// Minimum and maximum delay between two retries of conflicts. The delay grows over time.
 const CONFLICT_PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct DirtyKeys {
     delay: Duration,
     keys: BTreeMap<Bytes, Waiting>,
@@ -53,15 +53,7 @@ pub(crate) struct Due {
 
 impl DirtyKeys {
     pub(crate) fn new(delay: Duration) -> Self {
-        Self {
-            delay,
-            keys: Default::default(),
-            by_look: Default::default(),
-            by_age: Default::default(),
-            conflicts: Default::default(),
-            latest_conflict: None,
-            bytes: 0,
-        }
+        Self { delay, ..Self::default() }
     }
 
     /// Queues a key. A key that is already queued keeps its due time.

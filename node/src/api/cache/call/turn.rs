@@ -45,7 +45,7 @@ pub(in crate::api::cache) enum TurnStep {
 impl TurnStep {
     /// Executes a step of the node with this incarnation.
     pub(super) fn apply(&self, engine: &Engine, key: &[u8], incarnation: u64) -> Result<Reply, CacheError> {
-        let turns = engine.update_turns();
+        let turns = &engine.services().update_turns;
         match self {
             Self::Read { lease } => match turns.request(key, incarnation, *lease, Instant::now()) {
                 0 => engine.read(key, plain_value).map(Reply::Text),
@@ -107,7 +107,7 @@ impl Cache {
         &self,
         key: &[u8],
     ) -> Result<CallerGuard, CacheError> {
-        self.engine.update_turns().enter(key).await.ok_or_else(|| CacheError::UpdateBlocked {
+        self.engine.services().update_turns.enter(key).await.ok_or_else(|| CacheError::UpdateBlocked {
             key: String::from_utf8_lossy(&key[..key.len().min(SHOWN_KEY_BYTES)]).into_owned(),
         })
     }

@@ -74,15 +74,12 @@ impl Cache {
     /// them. See [`TypedCache`].
     #[must_use]
     pub fn typed<T>(&self, prefix: impl Into<Bytes>) -> TypedCache<T> {
-        let codec = Arc::new(Json);
-        let options = Options::default();
-        let migrations = Vec::new();
         TypedCache {
             cache: self.clone(),
             prefix: prefix.into(),
-            codec,
-            options,
-            migrations,
+            codec: Arc::new(Json),
+            options: Options::default(),
+            migrations: Vec::new(),
             values: PhantomData,
             keys: PhantomData,
         }
@@ -366,13 +363,9 @@ impl<T, C: Encode<T> + Decode<T>, K> TypedCache<T, C, K> {
                 Newer::Bypass => return Ok(Target::unshared(key.clone())),
             }
         }
-        self.remove_undecodable(key, present).await.map(|()| Target::shared(key.clone()))
-    }
-
-    /// Deletes an undecodable value, which `get_with` would otherwise treat as a hit. Does nothing if the
-    /// value was replaced in the meantime.
-    async fn remove_undecodable(&self, key: &Bytes, present: Bytes) -> Result<(), CacheError> {
-        self.cache.update::<bool>(key, Update::DeleteIfEqual(present)).boxed().await.map(drop)
+        // `get_with` would treat the undecodable value as a hit. A value that has replaced it meanwhile stays.
+        self.cache.update::<bool>(key, Update::DeleteIfEqual(present)).boxed().await?;
+        Ok(Target::shared(key.clone()))
     }
 }
 

@@ -144,7 +144,7 @@ impl SqlTable {
 
     fn database(&self) -> &dyn Database {
         &**self.database.get_or_init(|| match &self.address {
-            Address::Postgres(options) => Box::new(postgres::Postgres::new(options, self.time_limit)),
+            Address::Postgres(options) => Box::new(postgres::Pool::new(options, self.time_limit)),
             Address::Sqlite(options) => Box::new(sqlite::Sqlite::new(options, self.time_limit)),
         })
     }

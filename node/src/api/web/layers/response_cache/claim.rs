@@ -54,11 +54,15 @@ impl Claim {
     }
 
     /// Stores a response until `until_ms`, and sends it to the waiting requests.
-    pub(super) async fn store(self, response: Bytes, basis: Basis, until_ms: u64) {
+    pub(super) async fn store(mut self, response: Bytes, basis: Basis, until_ms: u64) {
         let left_ms = until_ms.saturating_sub(self.engine.now_ms());
         let is_kept = left_ms > 0 && self.engine.admits_load(&self.key, response.len());
         let lifetime = if is_kept { Lifetime::Millis(left_ms) } else { Lifetime::Not };
-        self.end(response, Keep { lifetime, basis }).await;
+        let keep = Keep { lifetime, basis };
+        match self.end_turn(response.clone(), keep.clone()) {
+            Some(delivery) => _ = timeout(DELIVERY_TIMEOUT, delivery).await,
+            None => self.solo.end(&response, keep),
+        }
     }
 
     /// Records that the response could not be shared. The marker has no tags, so it outlasts purges of its URL.
@@ -66,13 +70,6 @@ impl Claim {
         let now_ms = self.engine.now_ms();
         if self.marker.is_none_or(|marker| now_ms.saturating_sub(marker.written_ms) > MARKER_MS / 2) {
             self.store(Marker { written_ms: now_ms }.encode(), Basis::default(), now_ms + MARKER_MS).await;
-        }
-    }
-
-    async fn end(mut self, value: Bytes, keep: Keep) {
-        match self.end_turn(value.clone(), keep.clone()) {
-            Some(delivery) => _ = timeout(DELIVERY_TIMEOUT, delivery).await,
-            None => self.solo.end(&value, keep),
         }
     }
 

@@ -28,7 +28,7 @@ impl Target {
     pub(super) fn key(&self, prefix: &str, request: &HeaderMap) -> Bytes {
         let scheme = self.uri.scheme().filter(|scheme| **scheme != Scheme::HTTP);
         let default_port = if scheme == Some(&Scheme::HTTPS) { 443 } else { 80 };
-        let mut key = self.name(prefix, &self.path(), |host| normalised(host, &[default_port]));
+        let mut key = self.name(prefix, &path_of(&self.uri), |host| normalised(host, &[default_port]));
         let mut add = |name: &[u8], value: &[u8]| {
             key.extend([b"\0", name, value].concat().to_ascii_lowercase());
         };
@@ -53,7 +53,7 @@ impl Target {
 
     /// Returns the tag of all responses for the URL. It omits the scheme, which only some requests state.
     pub(super) fn tag(&self, prefix: &str) -> Vec<u8> {
-        self.name(prefix, &self.path(), without_scheme)
+        self.name(prefix, &path_of(&self.uri), without_scheme)
     }
 
     /// Returns the tags to purge after an unsafe request has succeeded with these headers.
@@ -62,14 +62,10 @@ impl Target {
         let paths = references.into_iter().flatten().filter_map(|it| self.resolve(it.to_str().ok()?));
         let mut tags = Vec::from_iter(paths.map(|path| self.name(prefix, &path, without_scheme)));
         // Replicas of 0.3.0 tag a response with the host as the client wrote it.
-        tags.extend([self.tag(prefix), self.name(prefix, &self.path(), <[u8]>::to_vec)]);
+        tags.extend([self.tag(prefix), self.name(prefix, &path_of(&self.uri), <[u8]>::to_vec)]);
         tags.sort_unstable();
         tags.dedup();
         tags
-    }
-
-    fn path(&self) -> String {
-        path_of(&self.uri)
     }
 
     /// Returns the host in the URI and the one in the header. Either may be empty.

@@ -1,13 +1,13 @@
 //! PostgreSQL: a batch is one transaction of statements over arrays. Keys are cast to their column's type, never the column, so its index is used.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
-use self::pool::{Arguments, Pool, Transaction};
+pub(super) use self::pool::Pool;
+use self::pool::{Arguments, Transaction};
 pub(super) use self::settings::Settings;
 use super::database::{Change, Database, Found};
 use super::failure::Failure;
@@ -45,20 +45,10 @@ const COLUMNS: &str = "
     FROM base JOIN pg_attribute USING (attnum) JOIN pg_type ON oid = type
     WHERE attrelid = to_regclass($1) AND typtype <> 'd' ORDER BY attnum";
 
-pub(super) struct Postgres {
-    pool: Pool,
-}
-
-impl Postgres {
-    pub(super) fn new(settings: &Settings, limit: Duration) -> Self {
-        Self { pool: Pool::new(settings.clone(), limit) }
-    }
-}
-
 #[async_trait]
-impl Database for Postgres {
+impl Database for Pool {
     async fn columns(&self, names: &Names) -> Result<Vec<Column>, Failure> {
-        self.pool.read(COLUMNS, &[(&names.quoted_table(), Type::TEXT)]).await?.iter().map(column).collect()
+        self.read(COLUMNS, &[(&names.quoted_table(), Type::TEXT)]).await?.iter().map(column).collect()
     }
 
     async fn select(&self, layout: &Layout, keys: &[&[u8]]) -> Result<Found, Failure> {
@@ -66,7 +56,7 @@ impl Database for Postgres {
         let value = as_bytes(&layout.value);
         let statement = format!("SELECT {key}, {value} {}", from_rows(layout));
         let keys = key_texts(layout, keys.iter().copied());
-        let rows = self.pool.read(&statement, &[(&keys, Type::TEXT_ARRAY)]).await?;
+        let rows = self.read(&statement, &[(&keys, Type::TEXT_ARRAY)]).await?;
         let found = |row: &Row| Ok((row.try_get(0)?, row.try_get::<_, Option<Vec<u8>>>(1)?.map(Into::into)));
         rows.iter().map(found).collect()
     }
@@ -77,7 +67,7 @@ impl Database for Postgres {
         changes: &[Change<'_>],
         clear_first: bool,
     ) -> Result<(), Failure> {
-        let transaction = self.pool.begin().await?;
+        let transaction = self.begin().await?;
         let written = upsert(&transaction, layout, changes, clear_first).await;
         transaction.end(written).await
     }
@@ -92,7 +82,7 @@ impl Database for Postgres {
         let statement = format!("DELETE {} AND {condition} RETURNING TRUE", from_rows(layout));
         let keys = key_texts(layout, keys.iter().copied());
         let below = below.map(|below| below.0.to_vec());
-        let transaction = self.pool.begin().await?;
+        let transaction = self.begin().await?;
         let deleted =
             transaction.query(&statement, &[(&keys, Type::TEXT_ARRAY), (&below, Type::BYTEA)]).await;
         Ok(transaction.end(deleted).await?.len())
@@ -105,11 +95,11 @@ impl Database for Postgres {
         skip: usize,
     ) -> Result<Vec<Vec<u8>>, Failure> {
         let statement = format!("SELECT {} {}", as_bytes(&layout.key), layout.marker_page(skip));
-        keys_of(&self.pool.read(&statement, &[(&&below.0[..], Type::BYTEA)]).await?)
+        keys_of(&self.read(&statement, &[(&&below.0[..], Type::BYTEA)]).await?)
     }
 
     async fn dry_run_writes(&self, layout: &Layout) -> Result<(), Failure> {
-        let transaction = self.pool.begin().await?;
+        let transaction = self.begin().await?;
         let explained = async {
             for statement in [insert_statement(layout), format!("DELETE {}", from_rows(layout))] {
                 run(&transaction, &format!("EXPLAIN {statement}"), layout, &[]).await?;

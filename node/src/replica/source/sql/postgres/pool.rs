@@ -31,7 +31,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) type Arguments<'a> = [(&'a (dyn ToSql + Sync), Type)];
 
-pub(super) struct Pool {
+pub(in crate::replica::source::sql) struct Pool {
     settings: Settings,
     limit: Duration,
     begin: String,
@@ -49,7 +49,7 @@ pub(super) struct Transaction<'a> {
 }
 
 impl Pool {
-    pub(super) fn new(settings: Settings, limit: Duration) -> Self {
+    pub(in crate::replica::source::sql) fn new(settings: &Settings, limit: Duration) -> Self {
         let limit_ms = limit.as_millis();
         // The second limit frees the row locks of a node that has vanished. The other settings decide which table a
         // name means and how values are spelled, and another client of a pooler may have changed them.
@@ -60,7 +60,7 @@ impl Pool {
              SET LOCAL DateStyle = 'ISO, MDY'; SET LOCAL TimeZone = 'UTC'; SET LOCAL extra_float_digits = 2"
         );
         Self {
-            settings,
+            settings: settings.clone(),
             limit,
             begin,
             permits: Semaphore::new(CONNECTIONS_MAX),
