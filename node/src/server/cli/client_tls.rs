@@ -3,11 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rumour_transport::certificates::{self, OwnCertificate, Verifier};
+use rumour_transport::certificates::{self, OwnCertificate};
 use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::sign::CertifiedKey;
 
+use super::admin_client::tls::{Tls, read_authorities};
 use super::{Failure, text_file};
 
 /// The client certificate, for a port that requires one.
@@ -26,19 +27,14 @@ impl ClientCertificate {
         self.client_cert_file.as_deref().zip(self.client_key_file.as_deref())
     }
 
+    pub(super) fn identity(&self) -> Result<Option<Arc<CertifiedKey>>, Failure> {
+        self.files().map(|(certificate, key)| read_identity(certificate, key)).transpose()
+    }
+
     /// Returns a TLS config that trusts only the CAs in the file `authorities`.
     pub(super) fn config(&self, authorities: &Path) -> Result<Arc<ClientConfig>, Failure> {
-        let verifier = Verifier::new(certificates(authorities)?).map_err(Failure::failed)?;
-        let builder = ClientConfig::builder_with_provider(Arc::new(certificates::provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(Failure::failed)?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
-        let identity = self.files().map(|(certificate, key)| read_identity(certificate, key)).transpose()?;
-        Ok(Arc::new(match identity {
-            Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
-            None => builder.with_no_client_auth(),
-        }))
+        let tls = Tls { verifier: Some(read_authorities(authorities)?), identity: self.identity()? };
+        tls.config().map(Arc::new).map_err(Failure::failed)
     }
 }
 

@@ -9,24 +9,18 @@ use super::events::follow_events;
 use super::output::outln;
 
 pub(super) fn conflicts(args: &ConflictsArgs) -> Result<(), Failure> {
-    if args.follow { follow(args) } else { count(args) }
-}
-
-fn count(args: &ConflictsArgs) -> Result<(), Failure> {
+    if args.follow {
+        return follow_events(&args.ask, "conflicts", describe);
+    }
     let status: rumour::Status = AdminClient::new(&args.ask.door)?.get("status")?;
     if args.ask.json {
-        outln!("{}", serde_json::to_string(&status.conflicts_by_namespace).map_err(Failure::failed)?)?;
-        return Ok(());
+        return outln!("{}", serde_json::to_string(&status.conflicts_by_namespace).map_err(Failure::failed)?);
     }
     outln!("{} concurrent writes lost", status.conflicts)?;
     for (namespace, count) in &status.conflicts_by_namespace {
         outln!("{namespace:<20} {count}")?;
     }
     Ok(())
-}
-
-fn follow(args: &ConflictsArgs) -> Result<(), Failure> {
-    follow_events(&args.ask, "conflicts", describe)
 }
 
 /// Formats a conflict as one line of text.

@@ -41,12 +41,8 @@ pub(super) fn leave(args: &QueryArgs) -> Result<(), Failure> {
     }
     match error {
         Some(error) => Err(Failure::failed(format!("{node} is gone: {error}"))),
-        None => {
-            if !args.json {
-                outln!("{node} has left")?;
-            }
-            Ok(())
-        }
+        None if args.json => Ok(()),
+        None => outln!("{node} has left"),
     }
 }
 

@@ -10,7 +10,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::SettingsError;
 use super::args::RedisKeys;
-use super::ports::{AdminSetup, ClientPorts, RedisSetup};
+use super::optional::SetIfSome;
+use super::ports::{AdminSetup, ClientPorts};
 use crate::engine::Engine;
 use crate::ports::admin::{AdminDoor, AdminError, LeaveDesk};
 use crate::ports::redis::{LimitsHandle, RedisDoor, RedisError, RedisStats};
@@ -29,53 +30,37 @@ impl BoundPorts {
         empower: impl FnOnce(RedisDoor) -> RedisDoor,
     ) -> Result<Self, SettingsError> {
         let mut redis = None;
-        let mut admin = None;
-        let mut metrics = None;
         if let Some(setup) = doors.redis {
-            let RedisSetup {
-                flag,
-                config,
-                keys,
-                clients,
-                sentinel,
-                sentinel_users,
-                users,
-                tls,
-                limits,
-                subscribers,
-                scripts,
-                buffers,
-            } = setup;
-            let bound = RedisDoor::bind(config).await;
-            let mut door = empower(bound.map_err(|error| redis_failure(flag, error))?);
-            if let Some((addr, master)) = sentinel {
+            let bound = RedisDoor::bind(setup.config).await;
+            let mut door = empower(bound.map_err(|error| redis_failure(setup.flag, error))?);
+            if let Some((addr, master)) = setup.sentinel {
                 door = door
                     .bind_sentinel(addr, master)
                     .await
                     .map_err(|error| redis_failure("--sentinel", error))?;
             }
-            if let Some(users) = sentinel_users {
-                door = door.for_sentinel_users(users);
-            }
-            if clients == RedisKeys::Cluster {
+            door = door.set_if_some(setup.sentinel_users, RedisDoor::for_sentinel_users);
+            if setup.clients == RedisKeys::Cluster {
                 door = door.covering_all_clients();
             }
-            door.limits().set(limits);
-            door.limits().set_for_buffers(buffers);
-            let door = door.limiting_subscribers(subscribers).limiting_scripts(scripts);
-            let door = tls
-                .into_iter()
-                .fold(users.into_iter().fold(door, RedisDoor::for_users), RedisDoor::encrypted);
-            redis = Some(if keys == RedisKeys::Node { door.telling_own_keys() } else { door });
+            door.limits().set(setup.limits);
+            door.limits().set_for_buffers(setup.buffers);
+            let door = door
+                .limiting_subscribers(setup.subscribers)
+                .limiting_scripts(setup.scripts)
+                .set_if_some(setup.users, RedisDoor::for_users)
+                .set_if_some(setup.tls, RedisDoor::encrypted);
+            redis = Some(if setup.keys == RedisKeys::Node { door.telling_own_keys() } else { door });
         }
+        let mut http = Vec::new();
         if let Some(AdminSetup { flag, addr, tokens, hosts, tls }) = doors.admin {
             let door = bind_http(flag, addr).await?.asking_for(tokens).named(hosts);
-            admin = Some(tls.into_iter().fold(door, AdminDoor::encrypted));
+            http.push(door.set_if_some(tls, AdminDoor::encrypted));
         }
         if let Some(addr) = doors.metrics {
-            metrics = Some(bind_http("--metrics", addr).await?.for_monitoring());
+            http.push(bind_http("--metrics", addr).await?.for_monitoring());
         }
-        Ok(Self { redis, http: admin.into_iter().chain(metrics).collect() })
+        Ok(Self { redis, http })
     }
 
     pub fn redis_limits(&self) -> Option<LimitsHandle> {
@@ -92,7 +77,7 @@ impl BoundPorts {
             tasks.spawn(door.run(engine.clone(), stop.clone(), stats));
         }
         for door in self.http {
-            let door = leave.cloned().into_iter().fold(door, AdminDoor::leaving);
+            let door = door.set_if_some(leave.cloned(), AdminDoor::leaving);
             tasks.spawn(door.run(engine.clone(), stop.clone()));
         }
         tasks

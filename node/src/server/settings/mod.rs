@@ -15,6 +15,7 @@ mod error;
 mod help;
 #[doc(hidden)]
 pub mod node_builder;
+mod optional;
 #[doc(hidden)]
 pub mod ports;
 #[doc(hidden)]

@@ -1,8 +1,12 @@
 //! Turns the settings into a node builder.
 
 use std::net::Ipv4Addr;
+use std::num::NonZeroU16;
+
+use bytesize::ByteSize;
 
 use super::args::RunArgs;
+use super::optional::SetIfSome;
 use super::{SettingsError, prefixes, text_file, values};
 use crate::replica::config::Tuning;
 use crate::replica::report::status::warnings::no_memory_limit;
@@ -18,21 +22,15 @@ pub fn name(args: &RunArgs) -> Result<&str, SettingsError> {
 
 /// Returns a builder with all settings except the credentials.
 pub fn builder(args: &RunArgs) -> Result<NodeBuilder, SettingsError> {
-    let mut node = self_contained(args).name(name(args)?);
-    if let Some(listen) = &args.listen {
-        node = node.listen(values::with_host(listen, Ipv4Addr::UNSPECIFIED));
-    }
-    if let Some(advertise) = &args.advertise {
-        node = node.advertise(advertise);
-    }
-    if let Some(nodes) = args.bootstrap_expect {
-        node = node.bootstrap_expect(nodes);
-    }
-    match (&args.disk, args.max_disk, args.disk_write_rate.map(|rate| rate.as_u64())) {
+    let listen = args.listen.as_ref().map(|listen| values::with_host(listen, Ipv4Addr::UNSPECIFIED));
+    let mut node = self_contained(args)
+        .name(name(args)?)
+        .set_if_some(listen, NodeBuilder::listen)
+        .set_if_some(args.advertise.as_ref(), NodeBuilder::advertise)
+        .set_if_some(args.bootstrap_expect, NodeBuilder::bootstrap_expect);
+    match (&args.disk, bytes(args.max_disk), bytes(args.disk_write_rate)) {
         (Some(folder), Some(size), rate) => {
-            node = node.disk(
-                rate.into_iter().fold(DiskSettings::new(folder, size.as_u64()), DiskSettings::write_rate),
-            );
+            node = node.disk(DiskSettings::new(folder, size).set_if_some(rate, DiskSettings::write_rate));
         }
         (None, None, None) => {}
         _ => {
@@ -41,9 +39,7 @@ pub fn builder(args: &RunArgs) -> Result<NodeBuilder, SettingsError> {
             ));
         }
     }
-    if let Some(settings) = snapshot_settings(args)? {
-        node = node.snapshots(settings);
-    }
+    node = node.set_if_some(snapshot_settings(args)?, NodeBuilder::snapshots);
     for source in &args.sources {
         node = node.source(&source.namespace, source.open()?);
     }
@@ -55,71 +51,40 @@ pub fn builder(args: &RunArgs) -> Result<NodeBuilder, SettingsError> {
 
 /// Returns a builder with the settings that refer to nothing outside the node: no addresses, files or servers.
 pub fn self_contained(args: &RunArgs) -> NodeBuilder {
-    let mut node = Node::builder();
-    if let Some(cluster) = &args.cluster {
-        node = node.cluster(cluster);
-    }
-    if let Some(controller) = args.congestion_control {
-        node = node.congestion_control(controller);
-    }
-    if let Some(is_on) = args.segmentation_offload {
-        node = node.segmentation_offload(is_on);
-    }
-    if let Some(time) = args.handover_timeout {
-        node = node.handover_timeout(time.into());
-    }
-    if let Some(time) = args.accept_loss_after {
-        node = node.accept_loss_after(Some(time));
-    }
-    if let Some(route) = args.route {
-        node = node.route(route);
-    }
-    if let Some(partition) = args.partition {
-        node = node.partition(partition);
-    }
-    if let Some(events) = args.notify_keyspace_events {
-        node = node.notify_keyspace_events(events);
-    }
-    if let Some(limit) = args.lease_limit {
-        node = node.lease_limit(limit.into());
-    }
-    if let Some(nodes) = args.max_nodes {
-        node = node.max_nodes(nodes);
-    }
-    if let Some(replicas) = args.replicas {
-        node = node.replicas(replicas);
-    }
-    if let Some(zone) = &args.zone {
-        node = node.zone(zone);
-    }
-    if let Some(weight) = args.weight {
-        node = match std::num::NonZeroU16::new(weight) {
-            Some(weight) => node.weight(weight),
-            None => node.own_nothing(),
-        };
-    }
-    if let Some(limit) = args.max_memory {
-        node = node.max_memory(limit.as_u64());
-    }
-    if let Some(size) = args.max_value_size {
-        node = node.max_value_size(size.as_u64());
-    }
-    if let Some(size) = args.max_collection_size {
-        node = node.max_collection_size(size.as_u64());
-    }
-    if let Some(policy) = args.eviction {
-        node = node.eviction(policy);
-    }
-    if let Some(size) = args.near_memory {
-        node = node.near_memory(size.as_u64());
-    }
     let defaults = Tuning::default();
-    node = node.tuning(Tuning {
+    let tuning = Tuning {
         rebalance_after: args.rebalance_after.map_or(defaults.rebalance_after, Into::into),
         sync_rate: args.sync_rate.map_or(defaults.sync_rate, |rate| rate.as_u64() as usize),
         ..defaults
-    });
+    };
+    let node = Node::builder()
+        .set_if_some(args.cluster.as_ref(), NodeBuilder::cluster)
+        .set_if_some(args.congestion_control, NodeBuilder::congestion_control)
+        .set_if_some(args.segmentation_offload, NodeBuilder::segmentation_offload)
+        .set_if_some(args.handover_timeout.map(Into::into), NodeBuilder::handover_timeout)
+        .set_if_some(args.accept_loss_after, |node, time| node.accept_loss_after(Some(time)))
+        .set_if_some(args.route, NodeBuilder::route)
+        .set_if_some(args.partition, NodeBuilder::partition)
+        .set_if_some(args.notify_keyspace_events, NodeBuilder::notify_keyspace_events)
+        .set_if_some(args.lease_limit.map(Into::into), NodeBuilder::lease_limit)
+        .set_if_some(args.max_nodes, NodeBuilder::max_nodes)
+        .set_if_some(args.replicas, NodeBuilder::replicas)
+        .set_if_some(args.zone.as_ref(), NodeBuilder::zone)
+        .set_if_some(args.weight, |node, weight| match NonZeroU16::new(weight) {
+            Some(weight) => node.weight(weight),
+            None => node.own_nothing(),
+        })
+        .set_if_some(bytes(args.max_memory), NodeBuilder::max_memory)
+        .set_if_some(bytes(args.max_value_size), NodeBuilder::max_value_size)
+        .set_if_some(bytes(args.max_collection_size), NodeBuilder::max_collection_size)
+        .set_if_some(args.eviction, NodeBuilder::eviction)
+        .set_if_some(bytes(args.near_memory), NodeBuilder::near_memory)
+        .tuning(tuning);
     args.namespaces.iter().cloned().fold(node, NodeBuilder::namespace)
+}
+
+fn bytes(size: Option<ByteSize>) -> Option<u64> {
+    size.map(|size| size.as_u64())
 }
 
 /// Builds the snapshot settings from a node's flags. Returns `None` if no location is set.
@@ -139,17 +104,12 @@ pub fn snapshot_settings(args: &RunArgs) -> Result<Option<SnapshotSettings>, Set
 }
 
 /// Sets when snapshots are taken and how long they are kept.
-pub fn with_schedule(mut settings: SnapshotSettings, args: &RunArgs) -> SnapshotSettings {
-    if let Some(every) = args.snapshot_every {
-        settings = settings.every(every.into());
-    }
-    if let Some(keep) = args.snapshot_keep {
-        settings = settings.keep(keep);
-    }
-    if let Some(age) = args.snapshot_keep_for {
-        settings = settings.keep_for(age.into());
-    }
-    settings.at_stop(args.snapshot_at_stop.unwrap_or(true))
+pub fn with_schedule(settings: SnapshotSettings, args: &RunArgs) -> SnapshotSettings {
+    settings
+        .set_if_some(args.snapshot_every.map(Into::into), SnapshotSettings::every)
+        .set_if_some(args.snapshot_keep, SnapshotSettings::keep)
+        .set_if_some(args.snapshot_keep_for.map(Into::into), SnapshotSettings::keep_for)
+        .at_stop(args.snapshot_at_stop.unwrap_or(true))
 }
 
 #[cfg(feature = "objects")]

@@ -57,21 +57,7 @@ pub struct AdminSetup {
 impl RedisSetup {
     /// Returns a setup for the demo, without authentication or TLS.
     pub fn at(addr: SocketAddr) -> Self {
-        let config = RedisConfig { addr, ..RedisConfig::default() };
-        Self {
-            flag: DEMO_FLAG,
-            limits: ClientLimits::new(config.max_clients),
-            config,
-            keys: RedisKeys::Cluster,
-            clients: RedisKeys::Node,
-            sentinel: None,
-            sentinel_users: None,
-            users: None,
-            tls: None,
-            subscribers: OutputBufferLimit::default(),
-            scripts: ScriptLimits::default(),
-            buffers: BufferLimits::default(),
-        }
+        Self { flag: DEMO_FLAG, ..Self::unprotected(addr, &RunArgs::default()) }
     }
 
     fn of(
@@ -80,25 +66,32 @@ impl RedisSetup {
         args: &RunArgs,
         watched: &mut WatchedFiles<'_>,
     ) -> Result<Self, SettingsError> {
+        let files = [&args.redis_cert_file, &args.redis_cert_key_file, &args.redis_ca_file];
         Ok(Self {
+            sentinel: sentinel.map(|addr| (addr, args.sentinel_master.clone().unwrap_or_default())),
+            sentinel_users: sentinel_users(args, watched)?,
+            users: users(args, watched)?,
+            tls: tls("redis", "Redis certificate", files, watched)?,
+            ..Self::unprotected(addr, args)
+        })
+    }
+
+    /// Returns a setup without authentication, TLS or a Sentinel port.
+    fn unprotected(addr: SocketAddr, args: &RunArgs) -> Self {
+        Self {
             flag: "--redis",
             config: RedisConfig { addr, advertise: args.redis_advertise.clone(), ..RedisConfig::default() },
             keys: args.redis_keys.unwrap_or(RedisKeys::Cluster),
             clients: args.redis_clients.unwrap_or(RedisKeys::Node),
-            sentinel: sentinel.map(|addr| (addr, args.sentinel_master.clone().unwrap_or_default())),
-            sentinel_users: sentinel_users(args, watched)?,
-            users: users(args, watched)?,
-            tls: tls(
-                "redis",
-                "Redis certificate",
-                [&args.redis_cert_file, &args.redis_cert_key_file, &args.redis_ca_file],
-                watched,
-            )?,
+            sentinel: None,
+            sentinel_users: None,
+            users: None,
+            tls: None,
             limits: limits(args),
             subscribers: args.client_output_buffer_limit.unwrap_or_default(),
             scripts: script_limits(args),
             buffers: buffer_limits(args),
-        })
+        }
     }
 }
 

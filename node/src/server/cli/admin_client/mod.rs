@@ -21,7 +21,7 @@ use self::address::Address;
 use self::target::Target;
 use self::tls::Tls;
 use super::client_tls::ClientCertificate;
-use super::{Failure, client_tls, text_file};
+use super::{Failure, text_file};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -63,11 +63,7 @@ impl AdminClient {
         Target { address, certificate_file, token_files }: Target,
     ) -> Result<Self, Failure> {
         let authorities = args.admin_ca_file.as_deref().map(tls::read_authorities).transpose()?;
-        let identity = args
-            .client
-            .files()
-            .map(|(certificate, key)| client_tls::read_identity(certificate, key))
-            .transpose()?;
+        let identity = args.client.identity()?;
         // Ignore read errors: the node's files may be readable only by its own user. Other users must pass
         // the flags.
         let pinned = certificate_file.and_then(|path| tls::read_pinned(&path).ok());

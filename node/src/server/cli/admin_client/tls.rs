@@ -55,7 +55,7 @@ pub(in crate::cli) fn cause(error: &ureq::Error) -> Option<&rustls::Error> {
 impl Tls {
     /// Builds the config for one TLS connection. This is done lazily so that plain HTTP works on a system
     /// without CA certificates.
-    fn config(&self) -> Result<ClientConfig, rustls::Error> {
+    pub(in crate::cli) fn config(&self) -> Result<ClientConfig, rustls::Error> {
         let provider = Arc::new(certificates::provider());
         let verifier: Arc<dyn ServerCertVerifier> = match &self.verifier {
             Some(verifier) => Arc::clone(verifier),

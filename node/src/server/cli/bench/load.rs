@@ -160,15 +160,12 @@ pub(super) fn run(
         for thread in threads {
             let one = thread.join().map_err(|_| Failure::failed("a connection's thread has died"))??;
             all.latency_us.add(one.latency_us).map_err(Failure::failed)?;
-            all = Outcome {
-                took: all.took.max(one.took),
-                answered: all.answered + one.answered,
-                reads: all.reads + one.reads,
-                hits: all.hits + one.hits,
-                errors: all.errors + one.errors,
-                first_error: all.first_error.or(one.first_error),
-                latency_us: all.latency_us,
-            };
+            all.took = all.took.max(one.took);
+            all.answered += one.answered;
+            all.reads += one.reads;
+            all.hits += one.hits;
+            all.errors += one.errors;
+            all.first_error = all.first_error.or(one.first_error);
         }
         Ok(all)
     })

@@ -11,6 +11,7 @@ use crate::cli::Failure;
 use crate::cli::advice::AdminFlags;
 use crate::cli::members::print_problems;
 use crate::cli::output::outln;
+use crate::cli::top::verdict_lines;
 
 pub(super) fn print(
     status: &Status,
@@ -26,7 +27,7 @@ pub(super) fn print(
         sections::uptime_and_version(status)
     )?;
     if let Some(verdict) = verdict {
-        sections::print_verdict(verdict, flags)?;
+        verdict_lines(verdict).try_for_each(|line| outln!("{}", flags.add_to(&line)))?;
     }
     sections::print_configuration(status)?;
     print_storage(status)?;

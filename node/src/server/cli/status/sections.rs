@@ -1,7 +1,7 @@
 //! The parts that the summary and the full report have in common.
 
 use rumour::Status;
-use rumour::admin::{Overview, Verdict};
+use rumour::admin::Overview;
 use rumour::source::SourceStatus;
 use rumour::status::CollectionStatus;
 
@@ -9,15 +9,10 @@ use super::describe_snapshot;
 use crate::cli::Failure;
 use crate::cli::advice::AdminFlags;
 use crate::cli::output::{outln, time_text};
-use crate::cli::top::verdict_lines;
 
 pub(super) fn uptime_and_version(status: &Status) -> String {
     let seconds = status.uptime_s as u64;
     format!("up {}:{:02}:{:02}, version {}", seconds / 3600, seconds / 60 % 60, seconds % 60, status.version)
-}
-
-pub(super) fn print_verdict(verdict: &Verdict, flags: &AdminFlags) -> Result<(), Failure> {
-    verdict_lines(verdict).try_for_each(|line| outln!("{}", flags.add_to(&line)))
 }
 
 pub(super) fn print_warnings(
@@ -36,28 +31,25 @@ pub(super) fn print_warnings(
 }
 
 pub(super) fn print_configuration(status: &Status) -> Result<(), Failure> {
-    match &status.configuration {
-        Some(known) => {
-            let recovered = match known.generation {
-                0 => String::new(),
-                generation => format!(", recovered {generation} times"),
-            };
-            let member = match (known.is_member, known.caught_up) {
-                (true, true) => "",
-                (true, false) => "; this node is catching up",
-                (false, _) if status.owns_nothing() => "; this node owns nothing",
-                (false, _) => "; this node is not admitted yet",
-            };
-            outln!(
-                "configuration {} with {} members, replicas {}{recovered}{member}",
-                known.number,
-                known.members.len(),
-                known.replicas
-            )?;
-        }
-        None => outln!("configuration: this node has not joined a cluster")?,
-    }
-    Ok(())
+    let Some(known) = &status.configuration else {
+        return outln!("configuration: this node has not joined a cluster");
+    };
+    let recovered = match known.generation {
+        0 => String::new(),
+        generation => format!(", recovered {generation} times"),
+    };
+    let member = match (known.is_member, known.caught_up) {
+        (true, true) => "",
+        (true, false) => "; this node is catching up",
+        (false, _) if status.owns_nothing() => "; this node owns nothing",
+        (false, _) => "; this node is not admitted yet",
+    };
+    outln!(
+        "configuration {} with {} members, replicas {}{recovered}{member}",
+        known.number,
+        known.members.len(),
+        known.replicas
+    )
 }
 
 pub(super) fn print_sources(status: &Status) -> Result<(), Failure> {

@@ -6,7 +6,7 @@ mod schema;
 mod suggestions;
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Display};
+use std::fmt;
 
 use serde::de::{DeserializeSeed, Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -133,7 +133,12 @@ impl<'de> DeserializeSeed<'de> for Rule<'_> {
     type Value = String;
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<String, D::Error> {
-        let value = RuleValue::deserialize(from)?.to_string();
+        let value = match RuleValue::deserialize(from)? {
+            RuleValue::Whole(number) => number.to_string(),
+            RuleValue::Number(number) => number.to_string(),
+            RuleValue::Truth(truth) => truth.to_string(),
+            RuleValue::Text(text) => text,
+        };
         let tried = NamespaceSettings::new("", "").rule(self.0, &value);
         tried.map(|_| value).map_err(D::Error::custom)
     }
@@ -147,15 +152,4 @@ enum RuleValue {
     Number(f64),
     Truth(bool),
     Text(String),
-}
-
-impl Display for RuleValue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Whole(number) => number.fmt(f),
-            Self::Number(number) => number.fmt(f),
-            Self::Truth(truth) => truth.fmt(f),
-            Self::Text(text) => text.fmt(f),
-        }
-    }
 }
