@@ -1,5 +1,6 @@
 //! Commands about bitmaps.
 
+use super::common::one_key;
 use crate::ports::redis::command::category::BITMAP;
 use crate::ports::redis::command::flag::{DENYOOM, FAST, READONLY, WRITE};
 use crate::ports::redis::command::{Command, KeyUse, Keys};
@@ -11,21 +12,18 @@ const EDIT: &str =
     "Amortised O(M) for M bits written or added on this node. Replicas receive the whole value.";
 
 pub(super) static COMMANDS: &[Command] = &[
-    Command::new("bitcount", -2, READONLY, BITMAP)
+    one_key("bitcount", -2, READONLY, BITMAP)
         .doc(GROUP, "2.6.0", READ, "Counts the ones in a string, or in a range of its bytes or bits.")
-        .keys(Keys::ONE)
         .run(search::bitcount),
-    Command::new("bitfield", -2, WRITE | DENYOOM, BITMAP)
+    one_key("bitfield", -2, WRITE | DENYOOM, BITMAP)
         .doc(GROUP, "3.2.0", EDIT, "Reads, sets and increments integers that are packed into a string.")
-        .keys(Keys::ONE)
         .reads_before(|_, args| usize::from(!bitfield::writes(args)))
         .key_use(|args, _| if bitfield::writes(args) { KeyUse::ReadWrite } else { KeyUse::Read })
         .decides_if(bitfield::writes)
         .event(|_, _| "setbit")
         .run(bitfield::bitfield),
-    Command::new("bitfield_ro", -2, READONLY | FAST, BITMAP)
+    one_key("bitfield_ro", -2, READONLY | FAST, BITMAP)
         .doc(GROUP, "6.0.0", READ, "Reads integers that are packed into a string.")
-        .keys(Keys::ONE)
         .run(bitfield::bitfield_ro),
     Command::new("bitop", -4, WRITE | DENYOOM, BITMAP)
         .doc(
@@ -41,17 +39,14 @@ pub(super) static COMMANDS: &[Command] = &[
         .decides()
         .event(|_, _| "set")
         .run(bitop::bitop),
-    Command::new("bitpos", -3, READONLY, BITMAP)
+    one_key("bitpos", -3, READONLY, BITMAP)
         .doc(GROUP, "2.8.7", READ, "Returns the offset of a string's first zero or one.")
-        .keys(Keys::ONE)
         .run(search::bitpos),
-    Command::new("getbit", 3, READONLY | FAST, BITMAP)
+    one_key("getbit", 3, READONLY | FAST, BITMAP)
         .doc(GROUP, "2.2.0", READ, "Reads one bit of a string.")
-        .keys(Keys::ONE)
         .run(bit::getbit),
-    Command::new("setbit", 4, WRITE | DENYOOM, BITMAP)
+    one_key("setbit", 4, WRITE | DENYOOM, BITMAP)
         .doc(GROUP, "2.2.0", EDIT, "Writes one bit of a string and returns the previous bit.")
-        .keys(Keys::ONE)
         .returns_content()
         .decides()
         .run(bit::setbit),

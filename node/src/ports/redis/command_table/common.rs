@@ -1,7 +1,8 @@
-//! Parts shared by rows of the command table: flag combinations, client tips and `HELP`.
+//! Parts shared by rows of the command table: flag combinations, client tips and common kinds of rows.
 
+use super::cost;
 use crate::ports::redis::command::flag::{ALLOW_BUSY, FAST, LOADING, NO_AUTH, NOSCRIPT, STALE};
-use crate::ports::redis::command::{Command, KeyUse};
+use crate::ports::redis::command::{Command, KeyUse, Keys};
 use crate::ports::redis::commands::help;
 use crate::ports::redis::protocol::Args;
 
@@ -14,6 +15,21 @@ pub(super) const ALL_SUCCEED: &str = "response_policy:all_succeeded";
 pub(super) const SUM: &str = "response_policy:agg_sum";
 pub(super) const UNSTABLE: &str = "nondeterministic_output";
 pub(super) const UNORDERED: &str = "nondeterministic_output_order";
+
+/// Returns the table row for a command whose only key is its first argument.
+pub(super) const fn one_key(name: &'static str, arity: i8, flags: u32, categories: u16) -> Command {
+    Command::new(name, arity, flags, categories).keys(Keys::ONE)
+}
+
+/// Returns the table row for a command that only has subcommands.
+pub(super) const fn container(
+    name: &'static str,
+    group: &'static str,
+    since: &'static str,
+    summary: &'static str,
+) -> Command {
+    Command::new(name, -2, 0, 0).doc(group, since, cost::BY_SUBCOMMAND, summary)
+}
 
 /// Returns the table row for a container's `HELP` subcommand.
 pub(super) const fn help(name: &'static str, categories: u16) -> Command {

@@ -1,6 +1,8 @@
 //! Commands about connections.
 
-use super::common::{ALL_NODES, ALL_SHARDS, ALL_SUCCEED, ANYWHERE, GREETING, UNSTABLE, has_option, help};
+use super::common::{
+    ALL_NODES, ALL_SHARDS, ALL_SUCCEED, ANYWHERE, GREETING, UNSTABLE, container, has_option, help,
+};
 use super::cost;
 use crate::ports::redis::command::category::CONNECTION;
 use crate::ports::redis::command::flag::{
@@ -16,9 +18,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("connection", "1.0.0", cost::CONSTANT, "Logs the connection in as a user.")
         .credentials(|_, _| true)
         .run(auth::auth),
-    Command::new("client", -2, 0, 0)
-        .doc("connection", "2.4.0", cost::BY_SUBCOMMAND, "Inspects and configures connections.")
-        .containing(CLIENT),
+    container("client", "connection", "2.4.0", "Inspects and configures connections.").containing(CLIENT),
     Command::new("echo", 2, LOADING | STALE | FAST, CONNECTION)
         .doc("connection", "1.0.0", cost::VALUE, "Replies with its argument.")
         .strong_use(StrongUse::Keyless)

@@ -1,7 +1,8 @@
 //! Commands for keys of any type.
 
 use super::common::{
-    ALL_SHARDS, MULTI_SHARD, SUM, UNORDERED, UNSTABLE, has_expiry_condition, help, writes_later_keys,
+    ALL_SHARDS, MULTI_SHARD, SUM, UNORDERED, UNSTABLE, container, has_expiry_condition, help, one_key,
+    writes_later_keys,
 };
 use super::cost;
 use crate::ports::redis::command::category::{DANGEROUS, KEYSPACE, LIST, SET, SORTED_SET};
@@ -13,6 +14,23 @@ use crate::ports::redis::commands::generic::{
 };
 
 const SORT: &str = "O(N log N + M * G) for N elements, M of them in the result, and G patterns.";
+
+/// Returns the row of a command that sets the expiry of a key.
+const fn expiring(name: &'static str) -> Command {
+    one_key(name, -3, WRITE | FAST, KEYSPACE)
+        .asks_owners()
+        .decides_if(has_expiry_condition)
+        .event(|_, _| "expire")
+}
+
+/// Returns the row of a subcommand of `OBJECT`.
+const fn inspecting(name: &'static str) -> Command {
+    Command::new(name, 3, READONLY, KEYSPACE)
+        .keys(Keys::SECOND)
+        .tips(&[UNSTABLE])
+        .reads_metadata()
+        .strong_use(StrongUse::Refused)
+}
 
 pub(super) static COMMANDS: &[Command] = &[
     Command::new("copy", -3, WRITE | DENYOOM, KEYSPACE)
@@ -37,22 +55,14 @@ pub(super) static COMMANDS: &[Command] = &[
         .tips(&[MULTI_SHARD, SUM])
         .counts_keys()
         .run(exists::exists),
-    Command::new("expire", -3, WRITE | FAST, KEYSPACE)
+    expiring("expire")
         .doc("generic", "1.0.0", cost::CONSTANT, "Makes a key expire after a number of seconds.")
-        .keys(Keys::ONE)
-        .asks_owners()
-        .decides_if(has_expiry_condition)
         .run(expire::expire),
-    Command::new("expireat", -3, WRITE | FAST, KEYSPACE)
+    expiring("expireat")
         .doc("generic", "1.2.0", cost::CONSTANT, "Makes a key expire at a Unix time in seconds.")
-        .keys(Keys::ONE)
-        .asks_owners()
-        .decides_if(has_expiry_condition)
-        .event(|_, _| "expire")
         .run(expire::expireat),
-    Command::new("expiretime", 2, READONLY | FAST, KEYSPACE)
+    one_key("expiretime", 2, READONLY | FAST, KEYSPACE)
         .doc("generic", "7.0.0", cost::CONSTANT, "Returns when a key expires, in Unix seconds.")
-        .keys(Keys::ONE)
         .run(expire::expiretime),
     Command::new("keys", 2, READONLY, KEYSPACE | DANGEROUS)
         .doc("generic", "1.0.0", cost::NODE_KEYS, "Lists the cluster's keys that match a glob pattern.")
@@ -69,35 +79,22 @@ pub(super) static COMMANDS: &[Command] = &[
         .target_database(TargetDatabase::InArgument)
         .event(|_, at| ["move_from", "move_to"][at.min(1)])
         .run(rename::move_key),
-    Command::new("object", -2, 0, 0)
-        .doc("generic", "2.2.3", cost::BY_SUBCOMMAND, "Inspects how a key is stored and used.")
-        .containing(OBJECT),
-    Command::new("persist", 2, WRITE | FAST, KEYSPACE)
+    container("object", "generic", "2.2.3", "Inspects how a key is stored and used.").containing(OBJECT),
+    one_key("persist", 2, WRITE | FAST, KEYSPACE)
         .doc("generic", "2.2.0", cost::CONSTANT, "Stops a key from expiring.")
-        .keys(Keys::ONE)
         .asks_owners()
         .run(expire::persist),
-    Command::new("pexpire", -3, WRITE | FAST, KEYSPACE)
+    expiring("pexpire")
         .doc("generic", "2.6.0", cost::CONSTANT, "Makes a key expire after a number of milliseconds.")
-        .keys(Keys::ONE)
-        .asks_owners()
-        .decides_if(has_expiry_condition)
-        .event(|_, _| "expire")
         .run(expire::pexpire),
-    Command::new("pexpireat", -3, WRITE | FAST, KEYSPACE)
+    expiring("pexpireat")
         .doc("generic", "2.6.0", cost::CONSTANT, "Makes a key expire at a Unix time in milliseconds.")
-        .keys(Keys::ONE)
-        .asks_owners()
-        .decides_if(has_expiry_condition)
-        .event(|_, _| "expire")
         .run(expire::pexpireat),
-    Command::new("pexpiretime", 2, READONLY | FAST, KEYSPACE)
+    one_key("pexpiretime", 2, READONLY | FAST, KEYSPACE)
         .doc("generic", "7.0.0", cost::CONSTANT, "Returns when a key expires, in Unix milliseconds.")
-        .keys(Keys::ONE)
         .run(expire::pexpiretime),
-    Command::new("pttl", 2, READONLY | FAST, KEYSPACE)
+    one_key("pttl", 2, READONLY | FAST, KEYSPACE)
         .doc("generic", "2.6.0", cost::CONSTANT, "Returns the milliseconds left until a key expires.")
-        .keys(Keys::ONE)
         .tips(&[UNSTABLE])
         .run(expire::pttl),
     Command::new("randomkey", 1, READONLY, KEYSPACE)
@@ -165,14 +162,12 @@ pub(super) static COMMANDS: &[Command] = &[
         .tips(&[MULTI_SHARD, SUM])
         .counts_keys()
         .run(exists::exists),
-    Command::new("ttl", 2, READONLY | FAST, KEYSPACE)
+    one_key("ttl", 2, READONLY | FAST, KEYSPACE)
         .doc("generic", "1.0.0", cost::CONSTANT, "Returns the seconds left until a key expires.")
-        .keys(Keys::ONE)
         .tips(&[UNSTABLE])
         .run(expire::ttl),
-    Command::new("type", 2, READONLY | FAST, KEYSPACE)
+    one_key("type", 2, READONLY | FAST, KEYSPACE)
         .doc("generic", "1.0.0", cost::CONSTANT, "Returns which data type a key holds.")
-        .keys(Keys::ONE)
         .reads_metadata()
         .run(key_type::kind),
     Command::new("unlink", -2, WRITE | FAST, KEYSPACE)
@@ -185,38 +180,22 @@ pub(super) static COMMANDS: &[Command] = &[
 ];
 
 const OBJECT: &[Command] = &[
-    Command::new("object|encoding", 3, READONLY, KEYSPACE)
+    inspecting("object|encoding")
         .doc(
             "generic",
             "2.2.3",
             "O(1): at most a few hundred elements are inspected.",
             "Names the encoding that Redis would use for the value.",
         )
-        .keys(Keys::SECOND)
-        .tips(&[UNSTABLE])
-        .reads_metadata()
-        .strong_use(StrongUse::Refused)
         .run(object::encoding),
-    Command::new("object|freq", 3, READONLY, KEYSPACE)
+    inspecting("object|freq")
         .doc("generic", "2.2.3", cost::CONSTANT, "Returns a key's use count under allkeys-lfu.")
-        .keys(Keys::SECOND)
-        .tips(&[UNSTABLE])
-        .reads_metadata()
-        .strong_use(StrongUse::Refused)
         .run(object::freq),
     help("object|help", KEYSPACE),
-    Command::new("object|idletime", 3, READONLY, KEYSPACE)
+    inspecting("object|idletime")
         .doc("generic", "2.2.3", cost::CONSTANT, "Returns the seconds since this node last used a key.")
-        .keys(Keys::SECOND)
-        .tips(&[UNSTABLE])
-        .reads_metadata()
-        .strong_use(StrongUse::Refused)
         .run(object::idletime),
-    Command::new("object|refcount", 3, READONLY, KEYSPACE)
+    inspecting("object|refcount")
         .doc("generic", "2.2.3", cost::CONSTANT, "Returns 1 for any key that exists.")
-        .keys(Keys::SECOND)
-        .tips(&[UNSTABLE])
-        .reads_metadata()
-        .strong_use(StrongUse::Refused)
         .run(object::refcount),
 ];

@@ -1,6 +1,6 @@
 //! Commands about geospatial indexes.
 
-use super::common::{is_condition, writes_later_keys};
+use super::common::{is_condition, one_key, writes_later_keys};
 use super::cost;
 use crate::ports::redis::command::category::GEO;
 use crate::ports::redis::command::flag::{DENYOOM, MOVABLE_KEYS, READONLY, WRITE};
@@ -12,26 +12,22 @@ const GROUP: &str = "geo";
 const SEARCH: &str = "O(log N + C + M log M) for M matches among C members near the area, out of N.";
 
 pub(super) static COMMANDS: &[Command] = &[
-    Command::new("geoadd", -5, WRITE | DENYOOM, GEO)
+    one_key("geoadd", -5, WRITE | DENYOOM, GEO)
         .doc(GROUP, "3.2.0", cost::ELEMENTS, "Sets the positions of members and returns how many are new.")
-        .keys(Keys::ONE)
         .decides_if(|args| args.from(2).take(2).any(is_condition))
         .reads_all(false)
         .event(|_, _| "zadd")
         .run(members::geoadd),
-    Command::new("geodist", -4, READONLY, GEO)
+    one_key("geodist", -4, READONLY, GEO)
         .doc(GROUP, "3.2.0", cost::ELEMENT, "Measures how far apart two members are.")
-        .keys(Keys::ONE)
         .reads_all(false)
         .run(members::geodist),
-    Command::new("geohash", -2, READONLY, GEO)
+    one_key("geohash", -2, READONLY, GEO)
         .doc(GROUP, "3.2.0", cost::ELEMENTS, "Reads the positions of members as geohash text.")
-        .keys(Keys::ONE)
         .reads_all(false)
         .run(members::geohash),
-    Command::new("geopos", -2, READONLY, GEO)
+    one_key("geopos", -2, READONLY, GEO)
         .doc(GROUP, "3.2.0", cost::ELEMENTS, "Reads the positions of members in degrees.")
-        .keys(Keys::ONE)
         .reads_all(false)
         .run(members::geopos),
     Command::new("georadius", -6, WRITE | DENYOOM | MOVABLE_KEYS, GEO)
@@ -43,9 +39,8 @@ pub(super) static COMMANDS: &[Command] = &[
         .key_use(writes_later_keys)
         .event(|_, _| "georadiusstore")
         .run(search::georadius),
-    Command::new("georadius_ro", -6, READONLY, GEO)
+    one_key("georadius_ro", -6, READONLY, GEO)
         .doc(GROUP, "3.2.10", SEARCH, "Lists the members in a circle around a point.")
-        .keys(Keys::ONE)
         .run(search::georadius_ro),
     Command::new("georadiusbymember", -5, WRITE | DENYOOM | MOVABLE_KEYS, GEO)
         .doc(GROUP, "3.2.0", SEARCH, "Lists or stores the members in a circle around a member.")
@@ -56,13 +51,11 @@ pub(super) static COMMANDS: &[Command] = &[
         .key_use(writes_later_keys)
         .event(|_, _| "georadiusstore")
         .run(search::georadiusbymember),
-    Command::new("georadiusbymember_ro", -5, READONLY, GEO)
+    one_key("georadiusbymember_ro", -5, READONLY, GEO)
         .doc(GROUP, "3.2.10", SEARCH, "Lists the members in a circle around a member.")
-        .keys(Keys::ONE)
         .run(search::georadiusbymember_ro),
-    Command::new("geosearch", -7, READONLY, GEO)
+    one_key("geosearch", -7, READONLY, GEO)
         .doc(GROUP, "6.2.0", SEARCH, "Lists the members in a circle or a box around a point or a member.")
-        .keys(Keys::ONE)
         .run(search::geosearch),
     Command::new("geosearchstore", -8, WRITE | DENYOOM, GEO)
         .doc(GROUP, "6.2.0", SEARCH, "Writes the result of GEOSEARCH to a key.")

@@ -1,5 +1,6 @@
 //! Commands about HyperLogLogs.
 
+use super::common::one_key;
 use super::cost;
 use crate::ports::redis::command::category::HYPERLOGLOG;
 use crate::ports::redis::command::flag::{DENYOOM, FAST, READONLY, WRITE};
@@ -10,14 +11,13 @@ const GROUP: &str = "hyperloglog";
 const REGISTERS: &str = "O(K * R) for K keys with up to R = 16384 registers each.";
 
 pub(super) static COMMANDS: &[Command] = &[
-    Command::new("pfadd", -2, WRITE | DENYOOM | FAST, HYPERLOGLOG)
+    one_key("pfadd", -2, WRITE | DENYOOM | FAST, HYPERLOGLOG)
         .doc(
             GROUP,
             "2.8.9",
             cost::ARGUMENTS,
             "Counts elements in a HyperLogLog and returns whether it changed.",
         )
-        .keys(Keys::ONE)
         .run(hyperloglog::pfadd),
     Command::new("pfcount", -2, READONLY, HYPERLOGLOG)
         .doc(

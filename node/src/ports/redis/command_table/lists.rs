@@ -2,7 +2,7 @@
 //!
 //! Writes are always routed, because two nodes would otherwise pop the same element as a matter of course.
 
-use super::common::pops_from;
+use super::common::{one_key, pops_from};
 use super::cost;
 use crate::engine::End;
 use crate::ports::redis::command::category::LIST;
@@ -22,6 +22,11 @@ const POP_FIRST: &str = "O(K + M) for K keys in the request and M elements remov
 const SEEK: &str = "O(1), plus one step for every 8 KiB between the index and the nearer end.";
 const RANGE: &str =
     "O(M) for M elements, plus one step for every 8 KiB between the range and the nearer end.";
+
+/// Returns the row of a command that changes one list.
+const fn editing(name: &'static str, arity: i8, flags: u32) -> Command {
+    one_key(name, arity, WRITE | flags, LIST).always_routed()
+}
 
 /// Returns the row of a command that moves an element from its first key to its second.
 const fn moving(name: &'static str, arity: i8, flags: u32) -> Command {
@@ -88,19 +93,15 @@ pub(super) static COMMANDS: &[Command] = &[
         .event(|_, at| ["rpop", "lpush"][at.min(1)])
         .waits_to(|_| Some(Interest::TakeTail))
         .run(moves::brpoplpush),
-    Command::new("lindex", 3, READONLY, LIST)
+    one_key("lindex", 3, READONLY, LIST)
         .doc(GROUP, "1.0.0", SEEK, "Reads the list element at an index.")
-        .keys(Keys::ONE)
         .reads_all(false)
         .run(read::lindex),
-    Command::new("linsert", 5, WRITE | DENYOOM, LIST)
+    editing("linsert", 5, DENYOOM)
         .doc(GROUP, "2.2.0", cost::COLLECTION, "Adds an element next to the first occurrence of another.")
-        .keys(Keys::ONE)
-        .always_routed()
         .run(edit::linsert),
-    Command::new("llen", 2, READONLY | FAST, LIST)
+    one_key("llen", 2, READONLY | FAST, LIST)
         .doc(GROUP, "1.0.0", cost::CONSTANT, "Counts the elements of a list.")
-        .keys(Keys::ONE)
         .reads_metadata()
         .run(read::llen),
     moving("lmove", 5, 0)
@@ -120,64 +121,48 @@ pub(super) static COMMANDS: &[Command] = &[
         .reads_all(false)
         .event(|args, _| if pops_from(args, "left") { "lpop" } else { "rpop" })
         .run(pop::lmpop),
-    Command::new("lpop", -2, WRITE | FAST, LIST)
+    editing("lpop", -2, FAST)
         .doc(GROUP, "1.0.0", AT_END, "Takes elements from the head of a list.")
-        .keys(Keys::ONE)
         .returns_content()
-        .always_routed()
         .repeatable(Repeatable::Pop(End::Head))
         .run(pop::lpop),
-    Command::new("lpos", -3, READONLY, LIST)
+    one_key("lpos", -3, READONLY, LIST)
         .doc(GROUP, "6.0.6", cost::COLLECTION, "Finds the indexes at which a list has a value.")
-        .keys(Keys::ONE)
         .run(position::lpos),
-    Command::new("lpush", -3, WRITE | DENYOOM | FAST, LIST)
+    editing("lpush", -3, DENYOOM | FAST)
         .doc(GROUP, "1.0.0", AT_END, "Adds elements at the head of a list.")
-        .keys(Keys::ONE)
-        .always_routed()
         .repeatable(Repeatable::Push(End::Head))
         .run(push::lpush),
-    Command::new("lpushx", -3, WRITE | DENYOOM | FAST, LIST)
+    editing("lpushx", -3, DENYOOM | FAST)
         .doc(GROUP, "2.2.0", AT_END, "Adds elements at the head of a list, unless the key is missing.")
-        .keys(Keys::ONE)
-        .always_routed()
         .event(|_, _| "lpush")
         .run(push::lpushx),
-    Command::new("lrange", 4, READONLY, LIST)
+    one_key("lrange", 4, READONLY, LIST)
         .doc(GROUP, "1.0.0", RANGE, "Reads the list elements between two indexes.")
-        .keys(Keys::ONE)
         .run(read::lrange),
-    Command::new("lrem", 4, WRITE, LIST)
+    editing("lrem", 4, 0)
         .doc(
             GROUP,
             "1.0.0",
             "O(N + M log N) for M of N elements removed.",
             "Removes occurrences of a value from a list.",
         )
-        .keys(Keys::ONE)
-        .always_routed()
         .run(edit::lrem),
-    Command::new("lset", 4, WRITE | DENYOOM, LIST)
+    editing("lset", 4, DENYOOM)
         .doc(GROUP, "1.0.0", SEEK, "Replaces the list element at an index.")
-        .keys(Keys::ONE)
-        .always_routed()
         .reads_all(false)
         .run(edit::lset),
-    Command::new("ltrim", 4, WRITE, LIST)
+    editing("ltrim", 4, 0)
         .doc(
             GROUP,
             "1.0.0",
             "O(M log M) for M elements removed.",
             "Shortens a list to the elements between two indexes.",
         )
-        .keys(Keys::ONE)
-        .always_routed()
         .run(edit::ltrim),
-    Command::new("rpop", -2, WRITE | FAST, LIST)
+    editing("rpop", -2, FAST)
         .doc(GROUP, "1.0.0", AT_END, "Takes elements from the tail of a list.")
-        .keys(Keys::ONE)
         .returns_content()
-        .always_routed()
         .repeatable(Repeatable::Pop(End::Tail))
         .run(pop::rpop),
     moving("rpoplpush", 3, 0)
@@ -189,16 +174,12 @@ pub(super) static COMMANDS: &[Command] = &[
         )
         .event(|_, at| ["rpop", "lpush"][at.min(1)])
         .run(moves::rpoplpush),
-    Command::new("rpush", -3, WRITE | DENYOOM | FAST, LIST)
+    editing("rpush", -3, DENYOOM | FAST)
         .doc(GROUP, "1.0.0", AT_END, "Adds elements at the tail of a list.")
-        .keys(Keys::ONE)
-        .always_routed()
         .repeatable(Repeatable::Push(End::Tail))
         .run(push::rpush),
-    Command::new("rpushx", -3, WRITE | DENYOOM | FAST, LIST)
+    editing("rpushx", -3, DENYOOM | FAST)
         .doc(GROUP, "2.2.0", AT_END, "Adds elements at the tail of a list, unless the key is missing.")
-        .keys(Keys::ONE)
-        .always_routed()
         .event(|_, _| "rpush")
         .run(push::rpushx),
 ];

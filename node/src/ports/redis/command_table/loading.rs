@@ -1,6 +1,6 @@
 //! Commands for read-through loading, where one client loads a missing value for all others.
 
-use super::common::has_expiry_option;
+use super::common::{has_expiry_option, one_key};
 use super::cost;
 use crate::ports::redis::command::category::{KEYSPACE, STRING};
 use crate::ports::redis::command::flag::{DENYOOM, FAST, NO_MULTI, READONLY, WRITE};
@@ -8,14 +8,13 @@ use crate::ports::redis::command::{Command, KeyUse, Keys, StrongUse};
 use crate::ports::redis::commands::{loading, set_clauses};
 
 pub(super) static COMMANDS: &[Command] = &[
-    Command::new("rumour.fetch", -2, READONLY | NO_MULTI, STRING)
+    one_key("rumour.fetch", -2, READONLY | NO_MULTI, STRING)
         .doc(
             "string",
             "7.4.0",
             cost::VALUE,
             "Returns a key's value, or a token that lets this client load it.",
         )
-        .keys(Keys::ONE)
         .never_routed()
         .strong_use(StrongUse::Refused)
         .run(loading::fetch),
@@ -30,14 +29,13 @@ pub(super) static COMMANDS: &[Command] = &[
         // A tag or a pattern can match any key, so it needs permission for the empty prefix.
         .key_prefix(|args| if args.at(1).eq_ignore_ascii_case(b"prefix") { args.at(2) } else { b"" })
         .run(loading::invalidate),
-    Command::new("rumour.release", -4, WRITE | FAST | NO_MULTI, STRING)
+    one_key("rumour.release", -4, WRITE | FAST | NO_MULTI, STRING)
         .doc(
             "string",
             "7.4.0",
             cost::CONSTANT,
             "Gives up a load token, optionally reporting a miss or a failure.",
         )
-        .keys(Keys::ONE)
         .never_routed()
         .strong_use(StrongUse::Refused)
         .changes_shared_if(|args| args.get(4).is_some_and(|word| word.eq_ignore_ascii_case(b"nothing")))
@@ -53,9 +51,8 @@ pub(super) static COMMANDS: &[Command] = &[
         .sets_expiry(has_expiry_option)
         .event(|_, _| "set")
         .run(loading::set),
-    Command::new("rumour.tags", -2, READONLY, STRING)
+    one_key("rumour.tags", -2, READONLY, STRING)
         .doc("string", "7.4.0", cost::ARGUMENTS, "Checks which of the given tags a value has.")
-        .keys(Keys::ONE)
         .never_routed()
         .strong_use(StrongUse::Refused)
         .run(loading::tags),

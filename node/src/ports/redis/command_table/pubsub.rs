@@ -1,6 +1,6 @@
 //! Commands about publish/subscribe.
 
-use super::common::{ANYWHERE, help};
+use super::common::{ANYWHERE, container, help};
 use super::cost;
 use crate::ports::redis::command::flag::{
     FAST, LOADING, MAY_REPLICATE, PUBSUB, SENTINEL, STALE, WHILE_SUBSCRIBED,
@@ -32,8 +32,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .decides()
         .channels(Channels::Published)
         .run(|session, args, reply| publish(Audience::Channel, session, args, reply)),
-    Command::new("pubsub", -2, 0, 0)
-        .doc(GROUP, "2.8.0", cost::BY_SUBCOMMAND, "Describes the subscriptions at all nodes.")
+    container("pubsub", GROUP, "2.8.0", "Describes the subscriptions at all nodes.")
         .containing(PUBSUB_COMMANDS),
     Command::new("punsubscribe", -1, SUBSCRIBES | SENTINEL, 0)
         .doc(GROUP, "2.0.0", cost::ARGUMENTS, "Ends the subscriptions to some or all patterns.")

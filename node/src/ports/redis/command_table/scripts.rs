@@ -1,6 +1,6 @@
 //! Commands about scripts and functions.
 
-use super::common::{ALL_NODES, ALL_SHARDS, ALL_SUCCEED, UNORDERED, UNSTABLE, help};
+use super::common::{ALL_NODES, ALL_SHARDS, ALL_SUCCEED, UNORDERED, UNSTABLE, container, help};
 use super::cost;
 use crate::ports::redis::command::category::SCRIPTING;
 use crate::ports::redis::command::flag::{
@@ -34,12 +34,9 @@ pub(super) static COMMANDS: &[Command] = &[
         "7.0.0",
         "Like FCALL, for a function with the flag no-writes.",
     ),
-    Command::new("function", -2, 0, 0)
-        .doc(GROUP, "7.0.0", cost::BY_SUBCOMMAND, "Manages the function libraries, which all nodes share.")
+    container("function", GROUP, "7.0.0", "Manages the function libraries, which all nodes share.")
         .containing(FUNCTION_COMMANDS),
-    Command::new("script", -2, 0, 0)
-        .doc(GROUP, "2.6.0", cost::BY_SUBCOMMAND, "Manages the cached scripts.")
-        .containing(SCRIPT_COMMANDS),
+    container("script", GROUP, "2.6.0", "Manages the cached scripts.").containing(SCRIPT_COMMANDS),
 ];
 
 const SCRIPT_COMMANDS: &[Command] = &[

@@ -1,23 +1,21 @@
 //! Commands about serialized values.
 
-use super::common::UNSTABLE;
+use super::common::{UNSTABLE, one_key};
 use super::cost;
 use crate::ports::redis::command::category::{DANGEROUS, KEYSPACE};
 use crate::ports::redis::command::flag::{DECODES_VALUE, DENYOOM, NO_MULTI, NOSCRIPT, READONLY, WRITE};
-use crate::ports::redis::command::{Command, Keys, StrongUse};
+use crate::ports::redis::command::{Command, StrongUse};
 use crate::ports::redis::commands::serialization::{dump, export, restore};
 
 pub(super) static COMMANDS: &[Command] = &[
-    Command::new("dump", 2, READONLY, KEYSPACE)
+    one_key("dump", 2, READONLY, KEYSPACE)
         .doc("generic", "2.6.0", cost::VALUE, "Encodes a value for RESTORE, in the format of Redis.")
-        .keys(Keys::ONE)
         .tips(&[UNSTABLE])
         .reads_all(true)
         .run(dump::dump),
     // The payload may hold a list or a stream, whose writes are always routed.
-    Command::new("restore", -4, WRITE | DENYOOM | DECODES_VALUE, KEYSPACE | DANGEROUS)
+    one_key("restore", -4, WRITE | DENYOOM | DECODES_VALUE, KEYSPACE | DANGEROUS)
         .doc("generic", "2.6.0", cost::COPY, "Stores a value that DUMP encoded, here or in Redis.")
-        .keys(Keys::ONE)
         // The executor looks for a prepared outcome only if a command may take long.
         .reads_all(true)
         .always_routed()

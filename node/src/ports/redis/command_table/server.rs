@@ -1,6 +1,8 @@
 //! Commands about the server.
 
-use super::common::{ALL_NODES, ALL_SHARDS, ALL_SUCCEED, ANYWHERE, SUM, UNORDERED, UNSTABLE, help};
+use super::common::{
+    ALL_NODES, ALL_SHARDS, ALL_SUCCEED, ANYWHERE, SUM, UNORDERED, UNSTABLE, container, help,
+};
 use super::cost;
 use crate::ports::redis::command::category::{ADMINISTRATION, CONNECTION, DANGEROUS, KEYSPACE};
 use crate::ports::redis::command::flag::{
@@ -28,9 +30,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .tips(&[UNORDERED])
         .introspects(command::command)
         .containing(COMMAND),
-    Command::new("config", -2, 0, 0)
-        .doc("server", "2.0.0", cost::BY_SUBCOMMAND, "Shows and changes this node's settings.")
-        .containing(CONFIG),
+    container("config", "server", "2.0.0", "Shows and changes this node's settings.").containing(CONFIG),
     Command::new("dbsize", 1, READONLY | FAST, KEYSPACE)
         .doc("server", "1.0.0", cost::CONSTANT, "Counts this node's keys in the selected database.")
         .tips(&[ALL_SHARDS, SUM])
@@ -59,8 +59,7 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("role", 1, ANYWHERE | FAST | SENTINEL, ADMINISTRATION | DANGEROUS)
         .doc("server", "2.8.12", cost::CONSTANT, "Reports whether this node counts as a master or a replica.")
         .run(role::role),
-    Command::new("rumour.namespace", -2, 0, 0)
-        .doc("server", "7.4.0", cost::BY_SUBCOMMAND, "Manages this node's rules for key prefixes.")
+    container("rumour.namespace", "server", "7.4.0", "Manages this node's rules for key prefixes.")
         .containing(NAMESPACE),
     Command::new("save", 1, ADMIN | NOSCRIPT | NO_ASYNC_LOADING | NO_MULTI, 0)
         .doc("server", "1.0.0", cost::NODE_KEYS, "Takes a snapshot of the whole cluster and waits for it.")
@@ -68,9 +67,7 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("shutdown", -1, ADMIN | ANYWHERE | NO_MULTI | ALLOW_BUSY, 0)
         .doc("server", "1.0.0", "O(N) for N keys if a snapshot is taken.", "Stops this node.")
         .run(save::shutdown),
-    Command::new("slowlog", -2, 0, 0)
-        .doc("server", "2.2.12", cost::BY_SUBCOMMAND, "Inspects the log of slow requests.")
-        .containing(SLOW_LOG),
+    container("slowlog", "server", "2.2.12", "Inspects the log of slow requests.").containing(SLOW_LOG),
     Command::new("swapdb", 3, WRITE | FAST, KEYSPACE | DANGEROUS)
         .doc("server", "4.0.0", cost::CONSTANT, "Always fails: rumour cannot swap databases.")
         .run(select::swap),

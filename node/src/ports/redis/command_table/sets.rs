@@ -1,6 +1,6 @@
 //! Commands about sets.
 
-use super::common::{UNORDERED, UNSTABLE};
+use super::common::{UNORDERED, UNSTABLE, one_key};
 use super::cost;
 use crate::ports::redis::command::category::SET;
 use crate::ports::redis::command::flag::{DENYOOM, FAST, MOVABLE_KEYS, READONLY, WRITE};
@@ -13,13 +13,11 @@ use crate::ports::redis::commands::short_requests::{
 const GROUP: &str = "set";
 
 pub(super) static COMMANDS: &[Command] = &[
-    Command::new("sadd", -3, WRITE | DENYOOM | FAST, SET)
+    one_key("sadd", -3, WRITE | DENYOOM | FAST, SET)
         .doc(GROUP, "1.0.0", cost::ELEMENTS, "Adds members to a set and returns how many are new.")
-        .keys(Keys::ONE)
         .run(add::sadd),
-    Command::new("scard", 2, READONLY | FAST, SET)
+    one_key("scard", 2, READONLY | FAST, SET)
         .doc(GROUP, "1.0.0", cost::CONSTANT, "Counts the members of a set.")
-        .keys(Keys::ONE)
         .reads_metadata()
         .run(members::scard),
     Command::new("sdiff", -2, READONLY, SET)
@@ -50,19 +48,16 @@ pub(super) static COMMANDS: &[Command] = &[
         .stores_result()
         .short_if(|engine, args| replaces_few(engine, args) && intersects_few(engine, args.without(2)))
         .run(union_inter_diff::sinterstore),
-    Command::new("sismember", 3, READONLY | FAST, SET)
+    one_key("sismember", 3, READONLY | FAST, SET)
         .doc(GROUP, "1.0.0", cost::ELEMENT, "Checks whether a set has a member.")
-        .keys(Keys::ONE)
         .reads_metadata()
         .run(members::sismember),
-    Command::new("smembers", 2, READONLY, SET)
+    one_key("smembers", 2, READONLY, SET)
         .doc(GROUP, "1.0.0", cost::COLLECTION, "Lists the members of a set.")
-        .keys(Keys::ONE)
         .tips(&[UNORDERED])
         .run(members::smembers),
-    Command::new("smismember", -3, READONLY | FAST, SET)
+    one_key("smismember", -3, READONLY | FAST, SET)
         .doc(GROUP, "6.2.0", cost::ELEMENTS, "Checks for each given member whether a set has it.")
-        .keys(Keys::ONE)
         .run(members::smismember),
     Command::new("smove", 4, WRITE | FAST, SET)
         .doc(GROUP, "1.0.0", cost::ELEMENT, "Transfers a member between two sets.")
@@ -72,31 +67,27 @@ pub(super) static COMMANDS: &[Command] = &[
         .decides()
         .event(|_, at| ["srem", "sadd"][at.min(1)])
         .run(add::smove),
-    Command::new("spop", -2, WRITE | FAST, SET)
+    one_key("spop", -2, WRITE | FAST, SET)
         .doc(
             GROUP,
             "1.0.0",
             "O(M * (log N + N/256)) for M of N members.",
             "Takes random members out of a set and returns them.",
         )
-        .keys(Keys::ONE)
         .tips(&[UNSTABLE])
         .returns_content()
         .decides()
         .run(pop::spop),
-    Command::new("srandmember", -2, READONLY, SET)
+    one_key("srandmember", -2, READONLY, SET)
         .doc(GROUP, "1.0.0", cost::RANDOM, "Picks set members at random.")
-        .keys(Keys::ONE)
         .tips(&[UNSTABLE])
         .short_if(picks_few)
         .run(random::srandmember),
-    Command::new("srem", -3, WRITE | FAST, SET)
+    one_key("srem", -3, WRITE | FAST, SET)
         .doc(GROUP, "1.0.0", cost::ELEMENTS, "Removes set members and returns how many existed.")
-        .keys(Keys::ONE)
         .run(add::srem),
-    Command::new("sscan", -3, READONLY, SET)
+    one_key("sscan", -3, READONLY, SET)
         .doc(GROUP, "2.8.0", cost::SCAN, "Lists the members of a set page by page.")
-        .keys(Keys::ONE)
         .tips(&[UNSTABLE])
         .short_if(scans_few)
         .run(scan::sscan),

@@ -1,6 +1,6 @@
 //! Commands about sorted sets.
 
-use super::common::{UNSTABLE, has_option, is_condition, pops_from};
+use super::common::{UNSTABLE, has_option, is_condition, one_key, pops_from};
 use super::cost;
 use crate::ports::redis::command::category::SORTED_SET;
 use crate::ports::redis::command::flag::{BLOCKING, DENYOOM, FAST, MOVABLE_KEYS, READONLY, WRITE};
@@ -55,21 +55,18 @@ pub(super) static COMMANDS: &[Command] = &[
         .always_routed()
         .event(|_, _| "zpopmin")
         .run(pop::bzpopmin),
-    Command::new("zadd", -4, WRITE | DENYOOM | FAST, SORTED_SET)
+    one_key("zadd", -4, WRITE | DENYOOM | FAST, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::ELEMENTS, "Sets the scores of members and returns how many are new.")
-        .keys(Keys::ONE)
         .key_use(|args, _| KeyUse::written(has_option(args, 2, &["incr"])))
         .decides_if(|args| args.from(2).take(2).any(is_condition))
         .event(|args, _| if has_option(args, 2, &["incr"]) { "zincr" } else { "zadd" })
         .run(add::zadd),
-    Command::new("zcard", 2, READONLY | FAST, SORTED_SET)
+    one_key("zcard", 2, READONLY | FAST, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::CONSTANT, "Counts the members of a sorted set.")
-        .keys(Keys::ONE)
         .reads_metadata()
         .run(score::zcard),
-    Command::new("zcount", 4, READONLY | FAST, SORTED_SET)
+    one_key("zcount", 4, READONLY | FAST, SORTED_SET)
         .doc(GROUP, "2.0.0", cost::RANK, "Counts the members between two scores.")
-        .keys(Keys::ONE)
         .run(range::zcount),
     Command::new("zdiff", -3, READONLY | MOVABLE_KEYS, SORTED_SET)
         .doc(GROUP, "6.2.0", cost::DIFFERENCE, "Lists the members of the first sorted set that no other has.")
@@ -83,9 +80,8 @@ pub(super) static COMMANDS: &[Command] = &[
             replaces_few(engine, args) && subtracts_from_few(engine, counted_inputs(args, 2))
         })
         .run(union_inter_diff::zdiffstore),
-    Command::new("zincrby", 4, WRITE | DENYOOM | FAST, SORTED_SET)
+    one_key("zincrby", 4, WRITE | DENYOOM | FAST, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::ELEMENT, "Adds to a member's score. Concurrent additions are summed.")
-        .keys(Keys::ONE)
         .returns_content()
         .decides()
         .event(|_, _| "zincr")
@@ -106,9 +102,8 @@ pub(super) static COMMANDS: &[Command] = &[
             replaces_few(engine, args) && intersects_few(engine, counted_inputs(args, 2))
         })
         .run(union_inter_diff::zinterstore),
-    Command::new("zlexcount", 4, READONLY | FAST, SORTED_SET)
+    one_key("zlexcount", 4, READONLY | FAST, SORTED_SET)
         .doc(GROUP, "2.8.9", cost::RANK, "Counts the members between two names.")
-        .keys(Keys::ONE)
         .run(range::zlexcount),
     Command::new("zmpop", -4, WRITE | MOVABLE_KEYS, SORTED_SET)
         .doc(GROUP, "7.0.0", POP_FIRST, "Takes members from one end of the first sorted set that exists.")
@@ -117,41 +112,34 @@ pub(super) static COMMANDS: &[Command] = &[
         .reads_all(false)
         .event(|args, _| if pops_from(args, "min") { "zpopmin" } else { "zpopmax" })
         .run(pop::zmpop),
-    Command::new("zmscore", -3, READONLY | FAST, SORTED_SET)
+    one_key("zmscore", -3, READONLY | FAST, SORTED_SET)
         .doc(GROUP, "6.2.0", cost::ELEMENTS, "Reads the scores of several members.")
-        .keys(Keys::ONE)
         .run(score::zmscore),
-    Command::new("zpopmax", -2, WRITE | FAST, SORTED_SET)
+    one_key("zpopmax", -2, WRITE | FAST, SORTED_SET)
         .doc(GROUP, "5.0.0", cost::REMOVE_RANGE, "Takes out the highest-scored members and returns them.")
-        .keys(Keys::ONE)
         .returns_content()
         .decides()
         .run(pop::zpopmax),
-    Command::new("zpopmin", -2, WRITE | FAST, SORTED_SET)
+    one_key("zpopmin", -2, WRITE | FAST, SORTED_SET)
         .doc(GROUP, "5.0.0", cost::REMOVE_RANGE, "Takes out the lowest-scored members and returns them.")
-        .keys(Keys::ONE)
         .returns_content()
         .decides()
         .run(pop::zpopmin),
-    Command::new("zrandmember", -2, READONLY, SORTED_SET)
+    one_key("zrandmember", -2, READONLY, SORTED_SET)
         .doc(GROUP, "6.2.0", cost::RANDOM, "Picks members of a sorted set at random.")
-        .keys(Keys::ONE)
         .tips(&[UNSTABLE])
         .short_if(picks_few)
         .run(random::zrandmember),
-    Command::new("zrange", -4, READONLY, SORTED_SET)
+    one_key("zrange", -4, READONLY, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::RANGE, "Lists the members between two ranks, scores or names.")
-        .keys(Keys::ONE)
         .short_if(|engine, args| Form::RANGE.visits_few(engine, args))
         .run(range::zrange),
-    Command::new("zrangebylex", -4, READONLY, SORTED_SET)
+    one_key("zrangebylex", -4, READONLY, SORTED_SET)
         .doc(GROUP, "2.8.9", cost::NAME_RANGE, "Lists the members between two names, ascending.")
-        .keys(Keys::ONE)
         .short_if(|engine, args| Form::BY_NAME.visits_few(engine, args))
         .run(range::zrangebylex),
-    Command::new("zrangebyscore", -4, READONLY, SORTED_SET)
+    one_key("zrangebyscore", -4, READONLY, SORTED_SET)
         .doc(GROUP, "1.0.5", cost::RANGE, "Lists the members between two scores, ascending.")
-        .keys(Keys::ONE)
         .short_if(|engine, args| Form::BY_SCORE.visits_few(engine, args))
         .run(range::zrangebyscore),
     Command::new("zrangestore", -5, WRITE | DENYOOM, SORTED_SET)
@@ -160,57 +148,46 @@ pub(super) static COMMANDS: &[Command] = &[
         .stores_result()
         .short_if(|engine, args| Form::STORE.visits_few(engine, args))
         .run(range::zrangestore),
-    Command::new("zrank", -3, READONLY | FAST, SORTED_SET)
+    one_key("zrank", -3, READONLY | FAST, SORTED_SET)
         .doc(GROUP, "2.0.0", cost::RANK, "Returns a member's position, counted from the lowest score.")
-        .keys(Keys::ONE)
         .run(rank::zrank),
-    Command::new("zrem", -3, WRITE | FAST, SORTED_SET)
+    one_key("zrem", -3, WRITE | FAST, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::ELEMENTS, "Removes sorted-set members and returns how many existed.")
-        .keys(Keys::ONE)
         .run(remove::zrem),
-    Command::new("zremrangebylex", 4, WRITE, SORTED_SET)
+    one_key("zremrangebylex", 4, WRITE, SORTED_SET)
         .doc(GROUP, "2.8.9", cost::REMOVE_RANGE, "Removes the members between two names.")
-        .keys(Keys::ONE)
         .short_if(|engine, args| remove::removes_few(engine, args, By::Name))
         .run(remove::zremrangebylex),
-    Command::new("zremrangebyrank", 4, WRITE, SORTED_SET)
+    one_key("zremrangebyrank", 4, WRITE, SORTED_SET)
         .doc(GROUP, "2.0.0", cost::REMOVE_RANGE, "Removes the members between two ranks.")
-        .keys(Keys::ONE)
         .short_if(|engine, args| remove::removes_few(engine, args, By::Rank))
         .run(remove::zremrangebyrank),
-    Command::new("zremrangebyscore", 4, WRITE, SORTED_SET)
+    one_key("zremrangebyscore", 4, WRITE, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::REMOVE_RANGE, "Removes the members between two scores.")
-        .keys(Keys::ONE)
         .short_if(|engine, args| remove::removes_few(engine, args, By::Score))
         .run(remove::zremrangebyscore),
-    Command::new("zrevrange", -4, READONLY, SORTED_SET)
+    one_key("zrevrange", -4, READONLY, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::RANGE, "Lists the members between two ranks, descending.")
-        .keys(Keys::ONE)
         .short_if(|engine, args| Form::REVERSE.visits_few(engine, args))
         .run(range::zrevrange),
-    Command::new("zrevrangebylex", -4, READONLY, SORTED_SET)
+    one_key("zrevrangebylex", -4, READONLY, SORTED_SET)
         .doc(GROUP, "2.8.9", cost::NAME_RANGE, "Lists the members between two names, descending.")
-        .keys(Keys::ONE)
         .short_if(|engine, args| Form::REVERSE_BY_NAME.visits_few(engine, args))
         .run(range::zrevrangebylex),
-    Command::new("zrevrangebyscore", -4, READONLY, SORTED_SET)
+    one_key("zrevrangebyscore", -4, READONLY, SORTED_SET)
         .doc(GROUP, "2.2.0", cost::RANGE, "Lists the members between two scores, descending.")
-        .keys(Keys::ONE)
         .short_if(|engine, args| Form::REVERSE_BY_SCORE.visits_few(engine, args))
         .run(range::zrevrangebyscore),
-    Command::new("zrevrank", -3, READONLY | FAST, SORTED_SET)
+    one_key("zrevrank", -3, READONLY | FAST, SORTED_SET)
         .doc(GROUP, "2.0.0", cost::RANK, "Returns a member's position, counted from the highest score.")
-        .keys(Keys::ONE)
         .run(rank::zrevrank),
-    Command::new("zscan", -3, READONLY, SORTED_SET)
+    one_key("zscan", -3, READONLY, SORTED_SET)
         .doc(GROUP, "2.8.0", cost::SCAN, "Lists the members of a sorted set page by page.")
-        .keys(Keys::ONE)
         .tips(&[UNSTABLE])
         .short_if(scans_few)
         .run(scan::zscan),
-    Command::new("zscore", 3, READONLY | FAST, SORTED_SET)
+    one_key("zscore", 3, READONLY | FAST, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::ELEMENT, "Reads one member's score.")
-        .keys(Keys::ONE)
         .run(score::zscore),
     Command::new("zunion", -3, READONLY | MOVABLE_KEYS, SORTED_SET)
         .doc(GROUP, "6.2.0", cost::UNION, "Lists the members that are in any of the sorted sets.")

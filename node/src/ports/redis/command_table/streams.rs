@@ -1,6 +1,6 @@
 //! Commands about streams.
 
-use super::common::{UNSTABLE, help};
+use super::common::{UNSTABLE, container, help, one_key};
 use super::cost;
 use crate::ports::redis::command::category::STREAM;
 use crate::ports::redis::command::flag::{BLOCKING, DENYOOM, FAST, MOVABLE_KEYS, READONLY, WRITE};
@@ -27,9 +27,8 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ONE)
         .spares_consumers(|_| true)
         .run(pending::xack),
-    Command::new("xadd", -5, WRITE | DENYOOM | FAST, STREAM)
+    one_key("xadd", -5, WRITE | DENYOOM | FAST, STREAM)
         .doc(GROUP, "5.0.0", TRIM, "Adds an entry to a stream, and optionally removes the oldest entries.")
-        .keys(Keys::ONE)
         .tips(&[UNSTABLE])
         .always_routed()
         .spares_consumers(add::only_appends)
@@ -54,32 +53,25 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ONE)
         .tips(&[UNSTABLE])
         .run(claim::xclaim),
-    Command::new("xdel", -3, WRITE | FAST, STREAM)
+    one_key("xdel", -3, WRITE | FAST, STREAM)
         .doc(GROUP, "5.0.0", cost::ELEMENTS, "Deletes the entries that have the given IDs.")
-        .keys(Keys::ONE)
         .always_routed()
         .run(remove::xdel),
-    Command::new("xgroup", -2, 0, 0)
-        .doc(GROUP, "5.0.0", cost::BY_SUBCOMMAND, "Manages the consumer groups of a stream.")
+    container("xgroup", GROUP, "5.0.0", "Manages the consumer groups of a stream.")
         .always_routed()
         .containing(XGROUP),
-    Command::new("xinfo", -2, 0, 0)
-        .doc(GROUP, "5.0.0", cost::BY_SUBCOMMAND, "Inspects a stream.")
-        .containing(XINFO),
-    Command::new("xlen", 2, READONLY | FAST, STREAM)
+    container("xinfo", GROUP, "5.0.0", "Inspects a stream.").containing(XINFO),
+    one_key("xlen", 2, READONLY | FAST, STREAM)
         .doc(GROUP, "5.0.0", cost::CONSTANT, "Counts the entries of a stream.")
-        .keys(Keys::ONE)
         .reads_metadata()
         .run(range::xlen),
-    Command::new("xpending", -3, READONLY, STREAM)
+    one_key("xpending", -3, READONLY, STREAM)
         .doc(GROUP, "5.0.0", PENDING, "Summarises or lists the entries that a group has not acknowledged.")
-        .keys(Keys::ONE)
         .tips(&[UNSTABLE])
         .reads_all(false)
         .run(pending::xpending),
-    Command::new("xrange", -4, READONLY, STREAM)
+    one_key("xrange", -4, READONLY, STREAM)
         .doc(GROUP, "5.0.0", RANGE, "Lists the entries between two IDs, oldest first.")
-        .keys(Keys::ONE)
         .run(range::xrange),
     Command::new("xread", -4, READONLY | BLOCKING | MOVABLE_KEYS, STREAM)
         .doc(
@@ -104,18 +96,15 @@ pub(super) static COMMANDS: &[Command] = &[
         .blocks_for_group(groups::read::block_timeout, groups::read::reader)
         .waits_to(groups::read::interest)
         .run(groups::read::xreadgroup),
-    Command::new("xrevrange", -4, READONLY, STREAM)
+    one_key("xrevrange", -4, READONLY, STREAM)
         .doc(GROUP, "5.0.0", RANGE, "Lists the entries between two IDs, newest first.")
-        .keys(Keys::ONE)
         .run(range::xrevrange),
-    Command::new("xsetid", -3, WRITE | DENYOOM | FAST, STREAM)
+    one_key("xsetid", -3, WRITE | DENYOOM | FAST, STREAM)
         .doc(GROUP, "5.0.0", cost::CONSTANT, "Sets the ID that the next entry of a stream must exceed.")
-        .keys(Keys::ONE)
         .always_routed()
         .run(set_id::xsetid),
-    Command::new("xtrim", -4, WRITE, STREAM)
+    one_key("xtrim", -4, WRITE, STREAM)
         .doc(GROUP, "5.0.0", TRIM, "Removes the oldest entries, down to a length or up to an ID.")
-        .keys(Keys::ONE)
         .tips(&[UNSTABLE])
         .always_routed()
         .reads_all(false)
