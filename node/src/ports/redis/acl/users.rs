@@ -52,6 +52,7 @@ pub enum UsersError {
 #[derive(Clone)]
 pub struct Users(Arc<Shared>);
 
+#[derive(Default)]
 struct Shared {
     by_name: Mutex<BTreeMap<String, Arc<User>>>,
     /// A counter incremented after each change, so that connections can skip the user lookup while it is
@@ -90,12 +91,7 @@ impl Users {
     }
 
     fn of(by_name: BTreeMap<String, Arc<User>>, file: Option<Box<dyn UsersFile>>) -> Self {
-        Self(Arc::new(Shared {
-            by_name: Mutex::new(by_name),
-            changes: AtomicU64::new(0),
-            file,
-            text: Mutex::default(),
-        }))
+        Self(Arc::new(Shared { by_name: Mutex::new(by_name), file, ..Shared::default() }))
     }
 
     /// Replaces the passwords of `default`. Connected clients stay connected.

@@ -134,7 +134,7 @@ impl TransactionState {
     pub(crate) fn take_commands(&mut self) -> Result<Vec<Queued>, CommandError> {
         let transaction = self.open.take().ok_or(CommandError::WithoutMulti { command: "EXEC" })?;
         self.unwatch();
-        transaction.commands().ok_or(CommandError::ExecAborted)
+        if transaction.failed { Err(CommandError::ExecAborted) } else { Ok(transaction.queue) }
     }
 
     pub(crate) fn discard(&mut self) -> CommandResult {
@@ -210,11 +210,6 @@ impl Transaction {
 
     pub(crate) fn has_failed(&self) -> bool {
         self.failed
-    }
-
-    /// Returns the queued commands, or `None` if the transaction has failed.
-    fn commands(self) -> Option<Vec<Queued>> {
-        (!self.failed).then_some(self.queue)
     }
 }
 

@@ -24,12 +24,8 @@ pub(crate) fn split(line: &mut [u8], words: &mut Vec<Span>) -> Option<()> {
             at += 1;
             match byte {
                 b' ' | b'\n' | b'\r' | b'\t' => break,
-                b'"' => {
-                    (at, end) = double_quoted(line, at, end)?;
-                    break;
-                }
-                b'\'' => {
-                    (at, end) = single_quoted(line, at, end)?;
+                b'"' | b'\'' => {
+                    (at, end) = unquote(line, byte, at, end)?;
                     break;
                 }
                 _ => {
@@ -42,14 +38,18 @@ pub(crate) fn split(line: &mut [u8], words: &mut Vec<Span>) -> Option<()> {
     }
 }
 
-fn double_quoted(line: &mut [u8], mut at: usize, mut end: usize) -> Option<(usize, usize)> {
+/// Moves the text from `at` up to the closing `quote` to `end`. Single quotes allow no escape but that of the quote.
+fn unquote(line: &mut [u8], quote: u8, mut at: usize, mut end: usize) -> Option<(usize, usize)> {
+    let allows_escapes = quote == b'"';
     loop {
         let byte = match *line.get(at..)? {
-            [b'\\', b'x', high, low, ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => {
+            [b'\\', b'x', high, low, ..]
+                if allows_escapes && high.is_ascii_hexdigit() && low.is_ascii_hexdigit() =>
+            {
                 at += 4;
                 hex(high) << 4 | hex(low)
             }
-            [b'\\', escaped, ..] => {
+            [b'\\', escaped, ..] if allows_escapes || escaped == quote => {
                 at += 2;
                 match escaped {
                     b'n' => b'\n',
@@ -60,26 +60,7 @@ fn double_quoted(line: &mut [u8], mut at: usize, mut end: usize) -> Option<(usiz
                     other => other,
                 }
             }
-            [b'"', ..] => return closed(line, at + 1).then_some((at + 1, end)),
-            [byte, ..] => {
-                at += 1;
-                byte
-            }
-            [] => return None,
-        };
-        line[end] = byte;
-        end += 1;
-    }
-}
-
-fn single_quoted(line: &mut [u8], mut at: usize, mut end: usize) -> Option<(usize, usize)> {
-    loop {
-        let byte = match *line.get(at..)? {
-            [b'\\', b'\'', ..] => {
-                at += 2;
-                b'\''
-            }
-            [b'\'', ..] => return closed(line, at + 1).then_some((at + 1, end)),
+            [byte, ..] if byte == quote => return closed(line, at + 1).then_some((at + 1, end)),
             [byte, ..] => {
                 at += 1;
                 byte

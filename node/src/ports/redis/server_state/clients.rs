@@ -65,28 +65,7 @@ impl Clients {
             unparsed_bytes: AtomicUsize::new(0),
             waits: AtomicU8::new(0),
             unblocked: Notify::new(),
-            details: Mutex::new(Details {
-                name: String::new(),
-                library: String::new(),
-                library_version: String::new(),
-                user: None,
-                no_evict: false,
-                no_touch: false,
-                database: 0,
-                protocol: Protocol::default(),
-                descriptor: -1,
-                input: InputDetails::default(),
-                transaction: TransactionDetails::default(),
-                subscriptions: [0; 3],
-                backlog: BacklogGauge::default(),
-                is_blocked: false,
-                unblock: None,
-                is_monitor: false,
-                is_sentinel: false,
-                tracking: None,
-                last_command: "NULL",
-                last_at: now,
-            }),
+            details: Mutex::new(Details { descriptor: -1, last_command: "NULL", ..Details::default() }),
         })
     }
 
@@ -114,8 +93,9 @@ impl Clients {
     /// Wakes the connections that have become idle, so that they free their buffers.
     pub(crate) fn wake_idle(&self, now: Instant) {
         for client in self.open.lock().values() {
+            let last_at = || client.details.lock().last_at.unwrap_or(client.since);
             // The first wait is the one that follows this wake-up.
-            if client.waits.load(Ordering::Relaxed) <= 1 || client.details.lock().last_at + IDLE_TIME > now {
+            if client.waits.load(Ordering::Relaxed) <= 1 || last_at() + IDLE_TIME > now {
                 continue;
             }
             // A connection that was not busy has freed its buffers already.
@@ -170,7 +150,7 @@ pub(crate) enum Unblock {
 }
 
 /// The properties that a client has set, and its latest activity.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Details {
     /// The name set with `CLIENT SETNAME`, or empty.
     pub(crate) name: String,
@@ -200,7 +180,8 @@ pub(crate) struct Details {
     /// `None` unless `CLIENT TRACKING` is on.
     pub(crate) tracking: Option<TrackingDetails>,
     pub(crate) last_command: &'static str,
-    pub(crate) last_at: Instant,
+    /// `None` until the first batch has ended.
+    pub(crate) last_at: Option<Instant>,
 }
 
 /// The buffer of requests, as it was after the latest batch.
@@ -343,7 +324,7 @@ impl Client {
     pub(crate) fn describe(&self, now: Instant, text: &mut String) {
         let details = self.details.lock();
         let age = now.saturating_duration_since(self.since).as_secs();
-        let idle = now.saturating_duration_since(details.last_at).as_secs();
+        let idle = now.saturating_duration_since(details.last_at.unwrap_or(self.since)).as_secs();
         let tracking = details.tracking.as_ref();
         let TransactionDetails { queued, queued_bytes, watched } = details.transaction;
         let redirect = tracking.and_then(|tracking| tracking.redirect.as_ref());

@@ -47,7 +47,7 @@ impl Latencies {
 }
 
 /// The counters behind [`Calls`] and [`Latencies`].
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Row {
     command: &'static str,
     calls: AtomicU64,
@@ -67,14 +67,7 @@ pub(crate) struct CommandStats {
 impl CommandStats {
     /// Creates zeroed counters for the named commands.
     pub(crate) fn new(commands: impl Iterator<Item = &'static str>) -> Self {
-        let row = |command| Row {
-            command,
-            calls: AtomicU64::default(),
-            nanos: AtomicU64::default(),
-            rejected: AtomicU64::default(),
-            failed: AtomicU64::default(),
-            latencies: Default::default(),
-        };
+        let row = |command| Row { command, ..Row::default() };
         Self { rows: commands.map(row).collect(), errors: Mutex::default() }
     }
 

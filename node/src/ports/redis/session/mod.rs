@@ -289,7 +289,7 @@ impl Session {
                 redirect: tracking.redirect().cloned(),
             });
             details.last_command = self.last_command;
-            details.last_at = now;
+            details.last_at = Some(now);
         });
     }
 }

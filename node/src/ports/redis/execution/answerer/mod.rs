@@ -113,14 +113,7 @@ impl QueryExecutor {
         let prepared = async {
             let lacks_room = engine.write_backlog().is_some() || engine.lacks_room_for_tombstones();
             if engine.has_evicted_keys() || lacks_room || !unseen.is_empty() {
-                Box::pin(prepare(
-                    engine,
-                    &commands,
-                    &unseen,
-                    COMMANDS_LIMIT,
-                    forwarding_patience(engine, from),
-                ))
-                .await
+                Box::pin(prepare(engine, &commands, &unseen, forwarding_patience(engine, from))).await
             } else {
                 PinGuard::none()
             }

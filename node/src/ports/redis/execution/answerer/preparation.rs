@@ -15,19 +15,19 @@ use crate::ports::redis::execution::transaction::Queued;
 use crate::ports::redis::execution::unseen_keys::unseen_in;
 use crate::ports::redis::protocol::{Args, OwnedArgs, Parser};
 use crate::ports::redis::session::Session;
+use crate::protocols::forwarding::COMMANDS_LIMIT;
 
 /// Returns how the key of a forwarded command is recalled.
 pub(super) fn intent_of(command: &Command, args: Args<'_>) -> Intent {
     if command.is_update(args) && !command.is_if_absent(args) { Intent::Write } else { command.read_intent() }
 }
 
-/// Recalls the keys of the first `limit` commands, asks for the `unseen` ones, and waits until their writes have room.
-/// Returns the pins of the keys whose recall has ended within `patience`.
+/// Recalls the keys of the first `COMMANDS_LIMIT` commands, asks for the `unseen` ones, and waits until their writes
+/// have room. Returns the pins of the keys whose recall has ended within `patience`.
 pub(super) async fn prepare(
     engine: &Engine,
     commands: &Bytes,
     unseen: &[Unseen],
-    limit: usize,
     patience: Duration,
 ) -> PinGuard {
     let deadline = Instant::now() + patience;
@@ -35,7 +35,7 @@ pub(super) async fn prepare(
     let mut names = Vec::with_capacity(commands.len());
     let mut keys = Vec::new();
     visit(commands, |command, args| {
-        if let Some((command, key)) = short_command(command, args).filter(|_| keys.len() < limit) {
+        if let Some((command, key)) = short_command(command, args).filter(|_| keys.len() < COMMANDS_LIMIT) {
             keys.push((intent_of(command, args), names.len()..names.len() + key.len()));
             names.extend_from_slice(key);
         }
