@@ -1,12 +1,13 @@
 //! Argument parsing and validation shared by all command groups.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::base::database::DATABASES;
 use crate::engine::{View, check_name};
-use crate::ports::redis::protocol::{Args, CommandError, parse_f64, parse_i64};
+use crate::ports::redis::protocol::{Args, CommandError, CommandResult, parse_f64, parse_i64};
 
 /// Parses an integer argument.
 pub(crate) fn integer(argument: &[u8]) -> Result<i64, CommandError> {
@@ -36,6 +37,19 @@ pub(crate) fn element_count(argument: &[u8]) -> Result<i64, CommandError> {
 /// Parses the number of elements to remove.
 pub(crate) fn positive_count(argument: &[u8]) -> Result<usize, CommandError> {
     parse_i64(argument).and_then(|count| usize::try_from(count).ok()).ok_or(CommandError::NotPositive)
+}
+
+/// Returns the ranks from `start` to `stop` that exist among `len` elements. Negative ranks count from
+/// the end.
+pub(crate) fn ranks(start: i64, stop: i64, len: usize) -> Range<usize> {
+    let len = i64::try_from(len).unwrap_or(i64::MAX);
+    let from_end = |rank: i64| if rank < 0 { rank.saturating_add(len) } else { rank };
+    let start = from_end(start).max(0);
+    let stop = from_end(stop).min(len - 1);
+    if start > stop {
+        return 0..0;
+    }
+    usize::try_from(start).unwrap_or(0)..usize::try_from(stop).map_or(0, |stop| stop + 1)
 }
 
 /// Parses a timeout in milliseconds. Zero means no limit.
@@ -92,4 +106,26 @@ pub(crate) fn limit_option(args: Args<'_>, from: usize) -> Result<usize, Command
         at += 2;
     }
     Ok(if limit == 0 { usize::MAX } else { limit })
+}
+
+/// Checks that a request has at most `len` arguments, including its name.
+pub(crate) fn at_most(args: Args<'_>, len: usize) -> CommandResult {
+    if args.len() > len { Err(CommandError::Syntax) } else { Ok(()) }
+}
+
+/// Returns whether a request has the option `flag` at position `at`. No other argument may be there or follow it.
+pub(crate) fn final_flag(args: Args<'_>, at: usize, flag: &[u8]) -> Result<bool, CommandError> {
+    match args.get(at) {
+        None => Ok(false),
+        Some(word) if args.len() == at + 1 && word.eq_ignore_ascii_case(flag) => Ok(true),
+        Some(_) => Err(CommandError::Syntax),
+    }
+}
+
+/// Returns the error for a subcommand of `container` whose arguments do not fit.
+pub(crate) fn subcommand_syntax(args: Args<'_>, container: &str) -> CommandError {
+    let name = text(args.at(1));
+    CommandError::Other(format!(
+        "unknown subcommand or wrong number of arguments for '{name}'. Try {container} HELP."
+    ))
 }

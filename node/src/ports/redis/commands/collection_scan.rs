@@ -1,11 +1,12 @@
-//! The cursor and the options that `SCAN`, `HSCAN`, `SSCAN` and `ZSCAN` have in common.
+//! The cursor and the options of all scan commands, and the reply to `HSCAN`, `SSCAN` and `ZSCAN`.
 
 use rumour_crdt::{Fields, Member, Payload};
 
 use crate::base::glob;
+use crate::engine::View;
 use crate::ports::redis::commands::arguments::integer;
-use crate::ports::redis::protocol::{Args, CommandError, Reply};
-use crate::ports::redis::session::SCAN_COUNT_LIMIT;
+use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
+use crate::ports::redis::session::{SCAN_COUNT_LIMIT, Session};
 
 /// The number of keys that one `SCAN` examines without a `COUNT`.
 const SCAN_COUNT_DEFAULT: usize = 10;
@@ -39,20 +40,39 @@ pub(crate) struct ScanOptions<'a> {
     no_scores: bool,
 }
 
-/// Returns the next cursor and the next elements that match the pattern.
-pub(crate) fn walk<'a, P: Payload>(
-    fields: &'a Fields<P>,
-    cursor: u64,
-    options: &ScanOptions<'_>,
-    now_ms: u64,
-) -> (u64, Vec<Member<'a, P>>) {
-    let (next, mut found) = fields.scan(cursor, options.count.max(SCAN_ELEMENTS_MIN), now_ms);
-    found.retain(|member| glob::fits(options.pattern, &member.name()));
-    (next, found)
+/// Handles `HSCAN`, `SSCAN` or `ZSCAN`. `write_value` writes the string that follows the name of an element.
+pub(crate) fn scan_elements<P: Payload + 'static>(
+    session: &Session,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+    scanned: Scanned,
+    fields_of: impl Fn(Option<View<'_>>) -> Result<Option<&Fields<P>>, CommandError>,
+    write_value: impl Fn(Member<'_, P>, &mut Reply<'_>),
+) -> CommandResult {
+    let cursor = cursor(args.at(2))?;
+    session.engine.read(args.at(1), |view| {
+        let now_ms = view.map_or(0, |view| view.now_ms());
+        let Some(fields) = fields_of(view)? else {
+            start_page(reply, 0, 0);
+            return Ok(());
+        };
+        let options = ScanOptions::parse(args, 3)?.only(scanned)?;
+        let (next, mut found) = fields.scan(cursor, options.count.max(SCAN_ELEMENTS_MIN), now_ms);
+        found.retain(|member| glob::fits(options.pattern, &member.name()));
+        let with_values = scanned != Scanned::Set && !options.no_values && !options.no_scores;
+        start_page(reply, next, if with_values { found.len() * 2 } else { found.len() });
+        for member in found {
+            reply.bulk(member.name());
+            if with_values {
+                write_value(member, reply);
+            }
+        }
+        Ok(())
+    })
 }
 
 /// Starts the reply with the next cursor. `len` strings must follow.
-pub(crate) fn start_page(reply: &mut Reply<'_>, next: u64, len: usize) {
+fn start_page(reply: &mut Reply<'_>, next: u64, len: usize) {
     reply.array(2);
     reply.bulk(itoa::Buffer::new().format(next));
     reply.array(len);
@@ -101,9 +121,5 @@ impl<'a> ScanOptions<'a> {
             () if self.no_scores && scanned != Scanned::SortedSet => Err(misplaced("NOSCORES", "ZSCAN")),
             () => Ok(self),
         }
-    }
-
-    pub(crate) fn wants_only_names(&self) -> bool {
-        self.no_values || self.no_scores
     }
 }

@@ -5,6 +5,7 @@ pub(crate) mod arguments;
 pub(crate) mod bitmaps;
 pub(crate) mod cluster;
 mod collection_scan;
+mod collections;
 pub(crate) mod connection;
 pub(crate) mod expiry_options;
 pub(crate) mod generic;
@@ -18,6 +19,7 @@ pub(crate) mod loading;
 mod multi_pop;
 pub(crate) mod pubsub;
 mod random_elements;
+mod reply_fields;
 pub(crate) mod role;
 #[cfg(feature = "scripts")]
 pub(crate) mod scripts;

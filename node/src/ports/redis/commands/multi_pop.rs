@@ -1,6 +1,6 @@
 //! The arguments that `LMPOP`, `ZMPOP` and their blocking forms share.
 
-use crate::ports::redis::commands::arguments::positive_count;
+use crate::ports::redis::commands::arguments::{at_most, positive_count};
 use crate::ports::redis::protocol::{Args, CommandError};
 
 /// The count above which choosing the members of a pop may take a millisecond or more.
@@ -30,9 +30,7 @@ impl<'a, End> MultiPop<'a, End> {
                 .ok_or_else(|| CommandError::Other("count should be greater than 0".to_owned()))?,
             _ => return Err(CommandError::Syntax),
         };
-        if args.len() > end_at + 3 {
-            return Err(CommandError::Syntax);
-        }
+        at_most(args, end_at + 3)?;
         Ok(Self { keys: args.until(end_at).without(at + 1), end, count })
     }
 }

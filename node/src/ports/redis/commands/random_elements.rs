@@ -7,8 +7,10 @@ use rand::seq::index;
 use rand::{RngExt, SeedableRng};
 use rumour_crdt::{Fields, Member, Payload};
 
-use crate::ports::redis::commands::arguments::element_count;
-use crate::ports::redis::protocol::{Args, CommandError};
+use crate::engine::View;
+use crate::ports::redis::commands::arguments::{element_count, final_flag};
+use crate::ports::redis::commands::collections::read_collection;
+use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::session::Session;
 
 /// The number of elements that can be listed in the time that it takes to look one up by its place.
@@ -19,19 +21,24 @@ pub(crate) fn generator(session: &Session) -> SmallRng {
     SmallRng::from_rng(&mut *session.server.rng.lock())
 }
 
-/// Parses `[count [option]]` after the key, where `option` asks for a pair instead of each name. Returns the
-/// count and whether the option was given.
-pub(crate) fn parse_count(args: Args<'_>, option: &[u8]) -> Result<(Option<i64>, bool), CommandError> {
-    let count = args.get(2).map(element_count).transpose()?;
-    let with_pairs = match args.get(3) {
-        None => false,
-        Some(word) if args.len() == 4 && word.eq_ignore_ascii_case(option) => true,
-        Some(_) => return Err(CommandError::Syntax),
-    };
-    if with_pairs && count.is_some_and(|count| count.unsigned_abs() > i64::MAX.unsigned_abs() / 2) {
-        return Err(CommandError::OutOfRange);
+/// The arguments of `HRANDFIELD`, `SRANDMEMBER` or `ZRANDMEMBER` that follow the key.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Picks {
+    /// A negative count allows repeats. Without a count, the reply is a single element rather than an array.
+    pub(crate) count: Option<i64>,
+    pub(crate) with_values: bool,
+}
+
+impl Picks {
+    /// Parses `[count [option]]`, where `option` asks for a pair instead of each name.
+    pub(crate) fn parse(args: Args<'_>, option: &[u8]) -> Result<Self, CommandError> {
+        let count = args.get(2).map(element_count).transpose()?;
+        let with_values = final_flag(args, 3, option)?;
+        if with_values && count.is_some_and(|count| count.unsigned_abs() > i64::MAX.unsigned_abs() / 2) {
+            return Err(CommandError::OutOfRange);
+        }
+        Ok(Self { count, with_values })
     }
-    Ok((count, with_pairs))
 }
 
 /// Returns `count` random elements that have not expired by `now_ms` (Unix milliseconds), but no more than there
@@ -68,49 +75,41 @@ pub(crate) fn sample<'a, P: Payload>(
     chosen
 }
 
-/// Copies of the chosen elements, so that the reply can be written without holding their shard's lock.
-pub(crate) struct ChosenElements<T> {
-    items: Vec<T>,
-    /// The number of elements to draw from `items`, with repeats, while writing the reply. `None` if `items`
-    /// is already the result.
-    chosen_later: Option<usize>,
-}
-
-impl<T> ChosenElements<T> {
-    pub(crate) fn none() -> Self {
-        Self { items: Vec::new(), chosen_later: None }
+/// Replies with random elements of a key. They are copied, so that the reply can be written without holding their
+/// shard's lock.
+pub(crate) fn pick_elements<P: Payload + 'static, T>(
+    session: &Session,
+    key: &[u8],
+    reply: &mut Reply<'_>,
+    picks: Picks,
+    fields_of: impl Fn(Option<View<'_>>) -> Result<Option<&Fields<P>>, CommandError>,
+    copy: impl Fn(Member<'_, P>) -> T,
+    write: impl Fn(&T, &mut Reply<'_>),
+) -> CommandResult {
+    let count = picks.count.unwrap_or(1);
+    let may_repeat = count < 0;
+    let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
+    let mut rng = generator(session);
+    // No more elements are copied than the collection has. A longer reply is drawn from the copies.
+    let mut draws_later = false;
+    let copies: Vec<T> = read_collection(session, key, fields_of, |fields, now_ms| {
+        draws_later = may_repeat && wanted > fields.count(now_ms);
+        sample(fields, now_ms, wanted, may_repeat && !draws_later, &mut rng).into_iter().map(copy).collect()
+    })?;
+    let len = if draws_later && !copies.is_empty() { wanted } else { copies.len() };
+    if picks.count.is_some() {
+        reply.pairs(len, picks.with_values);
+    } else if len == 0 {
+        reply.null();
     }
-
-    /// Chooses `wanted` distinct elements or, if `wanted` is negative, `-wanted` elements with repeats. Never
-    /// copies more elements than the collection has.
-    pub(crate) fn choose<P: Payload>(
-        fields: &Fields<P>,
-        now_ms: u64,
-        wanted: i64,
-        rng: &mut impl RngExt,
-        copy: impl Fn(Member<'_, P>) -> T,
-    ) -> Self {
-        let count = usize::try_from(wanted.unsigned_abs()).unwrap_or(usize::MAX);
-        let repeats = wanted < 0;
-        let chosen_later = (repeats && count > fields.count(now_ms)).then_some(count);
-        let chosen = sample(fields, now_ms, count, repeats && chosen_later.is_none(), rng);
-        let items = chosen.into_iter().map(copy).collect();
-        Self { items, chosen_later }
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.chosen_later.filter(|_| !self.items.is_empty()).unwrap_or(self.items.len())
-    }
-
-    /// Calls `write` with each chosen element until it returns false.
-    pub(crate) fn write(&self, rng: &mut impl RngExt, mut write: impl FnMut(&T) -> bool) {
-        for at in 0..self.len() {
-            let at = if self.chosen_later.is_some() { rng.random_range(0..self.items.len()) } else { at };
-            if !self.items.get(at).is_some_and(&mut write) {
-                break;
-            }
+    for at in 0..len {
+        let at = if draws_later { rng.random_range(0..copies.len()) } else { at };
+        write(&copies[at], reply);
+        if reply.overflowed() {
+            break;
         }
     }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -6,8 +6,7 @@
 use crate::ports::redis::commands::sentinel::address_of;
 use crate::ports::redis::protocol::{Args, CommandResult, Reply};
 use crate::ports::redis::server_state::ListedReplica;
-use crate::ports::redis::server_state::cluster_view::is_in_minority;
-use crate::ports::redis::server_state::cluster_view::wants_majority;
+use crate::ports::redis::server_state::cluster_view::{is_in_minority, wants_majority};
 use crate::ports::redis::session::Session;
 
 pub(crate) enum Role {

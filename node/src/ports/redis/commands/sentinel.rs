@@ -3,10 +3,10 @@
 use rumour_transport::NodeId;
 
 use crate::cluster::gossip::{Member, MemberState};
+use crate::ports::redis::commands::arguments::final_flag;
 use crate::ports::redis::commands::cluster::topology::id_of;
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
-use crate::ports::redis::server_state::cluster_view::majority_size;
-use crate::ports::redis::server_state::cluster_view::other_sentinels;
+use crate::ports::redis::server_state::cluster_view::{majority_size, other_sentinels};
 use crate::ports::redis::server_state::{ListedReplica, Master};
 use crate::ports::redis::session::Session;
 use crate::protocols::routing::MoveError;
@@ -86,9 +86,7 @@ pub(crate) fn check_quorum(session: &mut Session, args: Args<'_>, reply: &mut Re
 /// Handles `SENTINEL FAILOVER`. Every move is coordinated, so Valkey's option for that changes nothing.
 pub(crate) fn failover(session: &mut Session, args: Args<'_>, _: &mut Reply<'_>) -> CommandResult {
     check_name(session, args)?;
-    if args.len() > 4 || args.get(3).is_some_and(|option| !option.eq_ignore_ascii_case(b"coordinated")) {
-        return Err(CommandError::Syntax);
-    }
+    final_flag(args, 3, b"coordinated")?;
     session.defer(|session, reply| {
         Box::pin(async move {
             match session.server.engine.routing().move_primary().await {
@@ -180,8 +178,5 @@ fn write_record(name: &str, host: &str, port: u16, fields: &[(&str, &str)], repl
     let port = port.to_string();
     let head = [("name", name), ("ip", host), ("port", port.as_str())];
     reply.map(head.len() + fields.len());
-    for (field, value) in head.iter().chain(fields) {
-        reply.bulk(field);
-        reply.bulk(value);
-    }
+    reply.text_fields(head.iter().chain(fields).copied());
 }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::bits;
-use crate::ports::redis::commands::arguments::{integer, string};
+use crate::ports::redis::commands::arguments::{at_most, integer, string};
 use crate::ports::redis::commands::strings::range::clamped;
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::session::Session;
@@ -13,9 +13,7 @@ const COLUMNS: usize = 32;
 const BLOCK_WORDS: usize = 8 * COLUMNS;
 
 pub(crate) fn bitcount(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    if args.len() > 5 {
-        return Err(CommandError::Syntax);
-    }
+    at_most(args, 5)?;
     let start = args.get(2).map_or(Ok(0), integer)?;
     let unit = unit_bits(args.get(4))?;
     let end = args.get(3).map_or(Ok(-1), integer)?;
@@ -32,9 +30,7 @@ pub(crate) fn bitpos(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
         1 => true,
         _ => return Err(CommandError::Other("The bit argument must be 1 or 0.".to_owned())),
     };
-    if args.len() > 6 {
-        return Err(CommandError::Syntax);
-    }
+    at_most(args, 6)?;
     let start = args.get(3).map_or(Ok(0), integer)?;
     let unit = unit_bits(args.get(5))?;
     let end = args.get(4).map(integer).transpose()?;

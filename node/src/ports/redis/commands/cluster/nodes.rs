@@ -5,8 +5,7 @@ use std::fmt::Write as _;
 use crate::cluster::gossip::MemberState;
 use crate::ports::redis::commands::cluster::topology::{ReachableNode, Topology, id_of};
 use crate::ports::redis::protocol::{Args, CommandResult, Reply};
-use crate::ports::redis::server_state::cluster_view::advertised_members;
-use crate::ports::redis::server_state::cluster_view::owned_ranges;
+use crate::ports::redis::server_state::cluster_view::{advertised_members, owned_ranges};
 use crate::ports::redis::session::Session;
 
 /// Returns the number of the cluster's latest configuration, or 0 if there is none yet.
@@ -92,13 +91,10 @@ pub(crate) fn links(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -
     for (node, since_ms) in connected {
         for direction in DIRECTIONS {
             reply.map(4);
-            for (name, value) in [("direction", direction), ("node", &id_of("node", node)), ("events", "rw")]
-            {
-                reply.bulk(name);
-                reply.bulk(value);
-            }
-            reply.bulk("create-time");
-            reply.integer(i64::try_from(since_ms).unwrap_or(i64::MAX));
+            reply.field("direction").bulk(direction);
+            reply.field("node").bulk(id_of("node", node));
+            reply.field("events").bulk("rw");
+            reply.field("create-time").unsigned(since_ms);
         }
     }
     Ok(())

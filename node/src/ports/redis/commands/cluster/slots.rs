@@ -31,32 +31,23 @@ pub(crate) fn shards(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) 
     reply.array(shards.len());
     for (nodes, routes) in shards {
         reply.map(2);
-        reply.bulk("slots");
-        reply.array(2 * routes.len());
+        reply.field("slots").array(2 * routes.len());
         for SlotRoute { first, last, .. } in routes {
             reply.integer((*first).into());
             reply.integer((*last).into());
         }
-        reply.bulk("nodes");
-        reply.array(nodes.len());
+        reply.field("nodes").array(nodes.len());
         for (at, node) in nodes.iter().enumerate() {
             let ReachableNode { id, host, port, .. } = &topology.nodes[*node];
             reply.map(7);
-            reply.bulk("id");
-            reply.bulk(id);
-            reply.bulk("port");
-            reply.integer((*port).into());
-            reply.bulk("ip");
-            reply.bulk(host);
-            reply.bulk("endpoint");
-            reply.bulk(host);
-            reply.bulk("role");
-            reply.bulk(if at == 0 { "master" } else { "replica" });
+            reply.field("id").bulk(id);
+            reply.field("port").integer((*port).into());
+            reply.field("ip").bulk(host);
+            reply.field("endpoint").bulk(host);
+            reply.field("role").bulk(if at == 0 { "master" } else { "replica" });
             // Nodes have no replication log, and so no offset in it.
-            reply.bulk("replication-offset");
-            reply.integer(0);
-            reply.bulk("health");
-            reply.bulk("online");
+            reply.field("replication-offset").integer(0);
+            reply.field("health").bulk("online");
         }
     }
     Ok(())

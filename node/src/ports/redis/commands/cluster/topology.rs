@@ -13,8 +13,7 @@ use crate::cluster::gossip::{Member, MemberState};
 use crate::cluster::placement::OwnedRange;
 use crate::engine::Engine;
 use crate::ports::redis::server_state::Client;
-use crate::ports::redis::server_state::cluster_view::advertised_members;
-use crate::ports::redis::server_state::cluster_view::owned_ranges;
+use crate::ports::redis::server_state::cluster_view::{advertised_members, owned_ranges};
 
 /// A member of the cluster whose Redis port the client can reach.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -144,11 +143,7 @@ impl SlotRoute {
 
 /// Returns the ID of a node or of its shard: 40 hexadecimal digits that are stable across restarts.
 pub(crate) fn id_of(what: &str, node: &NodeId) -> String {
-    let hash = digest(&SHA1_FOR_LEGACY_USE_ONLY, format!("rumour {what} {node}").as_bytes());
-    hash.as_ref().iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    hex::encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, format!("rumour {what} {node}").as_bytes()))
 }
 
 #[cfg(test)]

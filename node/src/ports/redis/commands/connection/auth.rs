@@ -68,19 +68,11 @@ pub(crate) fn hello(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
         &[("mode", "standalone"), ("role", "master")]
     };
     reply.map(5 + identity.len());
-    for (field, value) in [("server", "redis"), ("version", REDIS_VERSION)] {
-        reply.bulk(field);
-        reply.bulk(value);
-    }
-    reply.bulk("proto");
-    reply.integer(protocol.number());
-    reply.bulk("id");
-    reply.integer(session.client.number());
-    for (field, value) in identity {
-        reply.bulk(field);
-        reply.bulk(value);
-    }
-    reply.bulk("modules");
-    reply.array(0);
+    reply.field("server").bulk("redis");
+    reply.field("version").bulk(REDIS_VERSION);
+    reply.field("proto").integer(protocol.number());
+    reply.field("id").integer(session.client.number());
+    reply.text_fields(identity.iter().copied());
+    reply.field("modules").array(0);
     Ok(())
 }

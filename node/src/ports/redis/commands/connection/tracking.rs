@@ -169,13 +169,10 @@ pub(crate) fn info(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) ->
         prefixes = &tracking.prefixes;
     }
     reply.map(3);
-    reply.bulk("flags");
-    reply.set(flags.len());
+    reply.field("flags").set(flags.len());
     flags.into_iter().for_each(|flag| reply.bulk(flag));
-    reply.bulk("redirect");
-    reply.integer(redirection(session));
-    reply.bulk("prefixes");
-    reply.array(prefixes.len());
+    reply.field("redirect").integer(redirection(session));
+    reply.field("prefixes").array(prefixes.len());
     prefixes.iter().for_each(|prefix| reply.bulk(prefix));
     Ok(())
 }

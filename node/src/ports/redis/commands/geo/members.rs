@@ -2,6 +2,7 @@
 
 use super::geohash::{point_of, score_of, text_of};
 use super::point::{Point, parse_unit, write_distance};
+use crate::ports::redis::commands::arguments::at_most;
 use crate::ports::redis::commands::sorted_sets::add::Options;
 use crate::ports::redis::commands::sorted_sets::members::{score, sorted};
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
@@ -47,9 +48,7 @@ pub(crate) fn geohash(session: &mut Session, args: Args<'_>, reply: &mut Reply<'
 }
 
 pub(crate) fn geodist(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    if args.len() > 5 {
-        return Err(CommandError::Syntax);
-    }
+    at_most(args, 5)?;
     let unit_m = args.get(4).map_or(Ok(1.0), parse_unit)?;
     match positions(session, args.until(4))?[..] {
         [Some(from), Some(to)] => write_distance(reply, from.distance_m(to) / unit_m),

@@ -1,5 +1,7 @@
 //! Hash field expiry as in Redis 7.4: `HEXPIRE`, `HTTL`, `HPERSIST` and their variants.
 
+use rumour_crdt::{Kind, Member};
+
 use crate::engine::Writer;
 use crate::ports::redis::commands::arguments::integer;
 use crate::ports::redis::commands::expiry_options::{ExpireCondition, TimeUnit};
@@ -33,7 +35,7 @@ fn fields_start(args: Args<'_>, at: usize, count: CommandError) -> Result<usize,
 /// Returns the field's optional expiry, or `None` if the field does not exist.
 pub(super) fn expiry_of(key: &Writer<'_>, field: &[u8]) -> Option<Option<u64>> {
     let view = key.view()?;
-    view.map()?.member(field, view.now_ms()).map(rumour_crdt::Member::expires_at_ms)
+    view.map()?.member(field, view.now_ms()).map(Member::expires_at_ms)
 }
 
 /// Calls `change` for each existing field in one atomic write, and replies with the returned codes.
@@ -45,7 +47,7 @@ fn change_each(
     change: impl Fn(&mut Writer<'_>, &[u8], Option<u64>) -> Result<i64, CommandError>,
 ) -> CommandResult {
     let codes = session.engine.write(args.at(1), |key| {
-        key.expect(rumour_crdt::Kind::Map)?;
+        key.expect(Kind::Map)?;
         let mut codes = Vec::with_capacity(args.len() - first);
         for field in args.from(first) {
             let code = match expiry_of(key, field) {
@@ -136,14 +138,15 @@ fn reply_expiry(
 ) -> CommandResult {
     let first = fields_start(args, 2, CommandError::FieldCount)?;
     session.engine.read(args.at(1), |view| {
+        let now_ms = view.map_or(0, |view| view.now_ms());
         let found = fields(view)?;
         reply.array(args.len() - first);
         for field in args.from(first) {
-            let field = found.and_then(|(fields, now_ms)| Some((fields.member(field, now_ms)?, now_ms)));
-            reply.integer(match field.map(|(field, now_ms)| (field.expires_at_ms(), now_ms)) {
+            let field = found.and_then(|fields| fields.member(field, now_ms));
+            reply.integer(match field.map(Member::expires_at_ms) {
                 None => NO_FIELD,
-                Some((None, _)) => NO_EXPIRY,
-                Some((Some(at_ms), now_ms)) => i64::try_from(convert(at_ms, now_ms)).unwrap_or(i64::MAX),
+                Some(None) => NO_EXPIRY,
+                Some(Some(at_ms)) => i64::try_from(convert(at_ms, now_ms)).unwrap_or(i64::MAX),
             });
         }
         Ok(())

@@ -1,10 +1,10 @@
 //! `HGET`, `HGETALL` and the other commands that read fields.
 
-use bytes::Bytes;
-use rumour_crdt::{ElementRef, Fields, Kind, Member};
+use rumour_crdt::{ElementRef, Fields, Kind};
 
 use crate::engine::View;
-use crate::ports::redis::commands::hashes::fields::{fields, read};
+use crate::ports::redis::commands::collections::read_collection;
+use crate::ports::redis::commands::hashes::fields::fields;
 use crate::ports::redis::commands::single_elements::{of_kind, read_element};
 use crate::ports::redis::protocol::{Args, CommandResult, Reply};
 use crate::ports::redis::session::Session;
@@ -48,7 +48,7 @@ pub(crate) fn hexists(session: &mut Session, args: Args<'_>, reply: &mut Reply<'
 }
 
 pub(crate) fn hlen(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    reply.count(read(session, args.at(1), Fields::count)?);
+    reply.count(read_collection(session, args.at(1), fields, Fields::count)?);
     Ok(())
 }
 
@@ -62,31 +62,28 @@ pub(crate) fn hstrlen(session: &mut Session, args: Args<'_>, reply: &mut Reply<'
 
 /// The parts of each field that a command returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Parts {
+enum Parts {
     Names,
     Values,
     Both,
 }
 
-pub(crate) fn write_field(reply: &mut Reply<'_>, parts: Parts, field: Member<'_, Bytes>) {
-    if parts != Parts::Values {
-        reply.bulk(field.name());
-    }
-    if parts != Parts::Names {
-        field.with_text(|text| reply.bulk(text));
-    }
-}
-
 fn all(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, parts: Parts) -> CommandResult {
     session.engine.read(args.at(1), |view| {
+        let now_ms = view.map_or(0, |view| view.now_ms());
         let found = fields(view)?;
-        let len = found.map_or(0, |(fields, now_ms)| fields.count(now_ms));
+        let len = found.map_or(0, |fields| fields.count(now_ms));
         match parts {
             Parts::Both => reply.map(len),
             Parts::Names | Parts::Values => reply.array(len),
         }
-        for field in found.into_iter().flat_map(|(fields, now_ms)| fields.members(now_ms)) {
-            write_field(reply, parts, field);
+        for field in found.into_iter().flat_map(|fields| fields.members(now_ms)) {
+            if parts != Parts::Values {
+                reply.bulk(field.name());
+            }
+            if parts != Parts::Names {
+                field.with_text(|text| reply.bulk(text));
+            }
             if reply.overflowed() {
                 break;
             }

@@ -2,8 +2,8 @@
 
 use rumour_crdt::List;
 
-use super::elements::{directed, rank, ranks};
-use crate::ports::redis::commands::arguments::{element_count, integer};
+use super::elements::{directed, rank};
+use crate::ports::redis::commands::arguments::{element_count, integer, ranks};
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::session::Session;
 

@@ -1,7 +1,5 @@
 //! Access to a key's list, and the arguments that select its elements.
 
-use std::ops::Range;
-
 use rumour_crdt::List;
 
 use crate::engine::{End, View};
@@ -33,10 +31,4 @@ pub(super) fn rank(index: i64, len: usize) -> Option<usize> {
         (End::Head, rank) => Some(rank),
         (End::Tail, back) => len.checked_sub(back),
     }
-}
-
-/// Returns the ranks from index `start` up to and including index `stop`.
-pub(super) fn ranks(start: i64, stop: i64, len: usize) -> Range<usize> {
-    let end = rank(stop, len).map_or(0, |last| last.saturating_add(1).min(len));
-    rank(start, len).unwrap_or(0).min(end)..end
 }

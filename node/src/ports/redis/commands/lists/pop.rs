@@ -68,11 +68,8 @@ fn pop_first(engine: &Engine, args: Args<'_>, reply: &mut Reply<'_>, end: End) -
 }
 
 fn pop_many(engine: &Engine, request: MultiPop<'_, End>, reply: &mut Reply<'_>) -> CommandResult {
-    Pop { end: request.end, count: Some(request.count), names_key: true }.attempt_each(
-        engine,
-        request.keys,
-        reply,
-    )
+    let pop = Pop { end: request.end, count: Some(request.count), names_key: true };
+    pop.attempt_each(engine, request.keys, reply)
 }
 
 /// A removal from one end of a list, and the form of its reply.

@@ -2,8 +2,8 @@
 
 use rumour_crdt::List;
 
-use super::elements::{list, rank, ranks};
-use crate::ports::redis::commands::arguments::integer;
+use super::elements::{list, rank};
+use crate::ports::redis::commands::arguments::{integer, ranks};
 use crate::ports::redis::protocol::{Args, CommandResult, Reply};
 use crate::ports::redis::session::Session;
 

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 
 use crate::base::database::{RESERVED, database_of, key_in};
 use crate::engine::{DatabaseTags, LoadTurn, SetExpiry, SetOptions, beginning, matching};
-use crate::ports::redis::commands::arguments::{integer, text};
+use crate::ports::redis::commands::arguments::{final_flag, integer, text};
 use crate::ports::redis::commands::set_clauses::SetClauses;
 use crate::ports::redis::commands::strings::set_options::{Options, Verb};
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
@@ -29,11 +29,7 @@ use crate::replica::store::invalidations::Scope;
 ///
 /// Example: `RUMOUR.FETCH user:42`
 pub(crate) fn fetch(session: &mut Session, args: Args<'_>, _: &mut Reply<'_>) -> CommandResult {
-    let refreshes = match args.get(2) {
-        None => false,
-        Some(word) if args.len() == 3 && word.eq_ignore_ascii_case(b"refresh") => true,
-        Some(_) => return Err(CommandError::Syntax),
-    };
+    let refreshes = final_flag(args, 2, b"refresh")?;
     let key = Bytes::copy_from_slice(args.at(1));
     session.defer(move |session, reply| {
         Box::pin(async move {
@@ -115,10 +111,7 @@ pub(crate) fn tags(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
 pub(crate) fn invalidate(session: &mut Session, args: Args<'_>, _: &mut Reply<'_>) -> CommandResult {
     let what = args.at(2);
     let database = session.database;
-    let soft = args.get(3).is_some_and(|word| word.eq_ignore_ascii_case(b"soft"));
-    if args.len() > 3 + usize::from(soft) {
-        return Err(CommandError::Syntax);
-    }
+    let soft = final_flag(args, 3, b"soft")?;
     if what.starts_with(RESERVED) {
         return Err(CommandError::ReservedKey);
     }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::ports::redis::commands::arguments::{owned, text};
-use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
+use crate::ports::redis::commands::arguments::{owned, subcommand_syntax};
+use crate::ports::redis::protocol::{Args, CommandResult, Reply};
 use crate::ports::redis::session::Session;
 use crate::protocols::pubsub::{Census, Topic};
 
@@ -16,10 +16,7 @@ pub(crate) fn channels(
     reply: &mut Reply<'_>,
 ) -> CommandResult {
     if args.len() > 3 {
-        let name = text(args.at(1));
-        let problem =
-            format!("unknown subcommand or wrong number of arguments for '{name}'. Try PUBSUB HELP.");
-        return Err(CommandError::Other(problem));
+        return Err(subcommand_syntax(args, "PUBSUB"));
     }
     take(Census::Matching(topic, owned(args.get(2).unwrap_or(b"*"))), session, reply, |counts, reply| {
         reply.bulk_array(counts.keys());

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::base::glob;
-use crate::ports::redis::commands::arguments::owned;
+use crate::ports::redis::commands::arguments::{owned, subcommand_syntax, text};
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::rdb::payload::{self, PayloadError};
 use crate::ports::redis::session::Session;
@@ -61,10 +61,7 @@ fn add(
 pub(crate) fn load(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let last = args.len() - 1;
     if let Some(option) = args.until(last).from(2).find(|option| !is(option, "replace")) {
-        return Err(CommandError::Other(format!(
-            "Unknown option given: {}",
-            String::from_utf8_lossy(option)
-        )));
+        return Err(CommandError::Other(format!("Unknown option given: {}", text(option))));
     }
     let library = inspect(session, owned(args.at(last)))?;
     let name = library.name.clone();
@@ -132,13 +129,7 @@ pub(crate) fn restore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'
 }
 
 fn check_at_most(args: Args<'_>, len: usize) -> CommandResult {
-    if args.len() <= len {
-        return Ok(());
-    }
-    Err(CommandError::Other(format!(
-        "unknown subcommand or wrong number of arguments for '{}'. Try FUNCTION HELP.",
-        String::from_utf8_lossy(args.at(1))
-    )))
+    if args.len() > len { Err(subcommand_syntax(args, "FUNCTION")) } else { Ok(()) }
 }
 
 pub(crate) fn list(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
@@ -151,7 +142,7 @@ pub(crate) fn list(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
         } else if pattern.is_none() && is(word, "libraryname") {
             pattern = Some(words.next().ok_or_else(|| other("library name argument was not given"))?);
         } else {
-            return Err(CommandError::Other(format!("Unknown argument {}", String::from_utf8_lossy(word))));
+            return Err(CommandError::Other(format!("Unknown argument {}", text(word))));
         }
     }
     let mut libraries = session.server.engine.services().libraries.list();
@@ -159,14 +150,12 @@ pub(crate) fn list(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     reply.array(libraries.len());
     for Library { name, source, functions } in &libraries {
         reply.map(3 + usize::from(has_code));
-        for text in ["library_name", name.as_str(), "engine", ENGINE, "functions"] {
-            reply.bulk(text);
-        }
-        reply.array(functions.len());
+        reply.field("library_name").bulk(name.as_str());
+        reply.field("engine").bulk(ENGINE);
+        reply.field("functions").array(functions.len());
         functions.iter().for_each(|function| describe(function, reply));
         if has_code {
-            reply.bulk("library_code");
-            reply.bulk(source);
+            reply.field("library_code").bulk(source);
         }
     }
     Ok(())
@@ -174,13 +163,10 @@ pub(crate) fn list(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
 
 fn describe(Function { name, description, flags }: &Function, reply: &mut Reply<'_>) {
     reply.map(3);
-    for text in ["name", name.as_str(), "description"] {
-        reply.bulk(text);
-    }
-    reply.bulk_or_null(description.as_ref());
-    reply.bulk("flags");
+    reply.field("name").bulk(name.as_str());
+    reply.field("description").bulk_or_null(description.as_ref());
     let set = Function::FLAG_NAMES.iter().enumerate().filter(|(bit, _)| (flags >> bit) & 1 == 1);
-    reply.set(set.clone().count());
+    reply.field("flags").set(set.clone().count());
     set.for_each(|(_, name)| reply.simple(name));
 }
 
@@ -188,15 +174,10 @@ fn describe(Function { name, description, flags }: &Function, reply: &mut Reply<
 pub(crate) fn stats(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let libraries = session.server.engine.services().libraries.list();
     reply.map(2);
-    reply.bulk("running_script");
-    reply.null();
-    reply.bulk("engines");
-    reply.map(1);
-    reply.bulk(ENGINE);
-    reply.map(2);
-    reply.bulk("libraries_count");
-    reply.count(libraries.len());
-    reply.bulk("functions_count");
-    reply.count(libraries.iter().map(|library| library.functions.len()).sum());
+    reply.field("running_script").null();
+    reply.field("engines").map(1);
+    reply.field(ENGINE).map(2);
+    reply.field("libraries_count").count(libraries.len());
+    reply.field("functions_count").count(libraries.iter().map(|library| library.functions.len()).sum());
     Ok(())
 }

@@ -54,21 +54,15 @@ pub(crate) fn get_user(session: &mut Session, args: Args<'_>, reply: &mut Reply<
         return Ok(());
     };
     let describe = |rules: [Vec<u8>; 3], reply: &mut Reply<'_>| {
-        for (field, rules) in ["commands", "keys", "channels"].into_iter().zip(rules) {
-            reply.bulk(field);
-            reply.bulk(rules);
-        }
+        reply.text_fields(["commands", "keys", "channels"].into_iter().zip(rules));
     };
     reply.map(6);
-    reply.bulk("flags");
-    reply.set(1 + usize::from(user.is_open));
+    reply.field("flags").set(1 + usize::from(user.is_open));
     reply.bulk(if user.is_on { "on" } else { "off" });
     user.is_open.then(|| reply.bulk("nopass"));
-    reply.bulk("passwords");
-    reply.bulk_array(user.passwords.iter().map(|digest| hex::encode(digest.0)));
+    reply.field("passwords").bulk_array(user.passwords.iter().map(|digest| hex::encode(digest.0)));
     describe(user.permissions.describe(), reply);
-    reply.bulk("selectors");
-    reply.array(user.selectors.len());
+    reply.field("selectors").array(user.selectors.len());
     for selector in &user.selectors {
         reply.map(3);
         describe(selector.describe(), reply);
@@ -99,19 +93,13 @@ pub(crate) fn log(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     reply.array(count);
     for Denial { reason, object, user, client, in_transaction, at_ms, count } in log.0.iter().take(count) {
         reply.map(7);
-        reply.bulk("count");
-        reply.count(*count as usize);
-        let context = if *in_transaction { "multi" } else { "toplevel" };
-        for (field, value) in
-            [("reason", *reason), ("context", context), ("object", object), ("username", user)]
-        {
-            reply.bulk(field);
-            reply.bulk(value);
-        }
-        reply.bulk("age-seconds");
-        reply.double(session.engine.now_ms().saturating_sub(*at_ms) as f64 / 1e3);
-        reply.bulk("client-info");
-        reply.bulk(client.trim_end());
+        reply.field("count").count(*count as usize);
+        reply.field("reason").bulk(reason);
+        reply.field("context").bulk(if *in_transaction { "multi" } else { "toplevel" });
+        reply.field("object").bulk(object);
+        reply.field("username").bulk(user);
+        reply.field("age-seconds").double(session.engine.now_ms().saturating_sub(*at_ms) as f64 / 1e3);
+        reply.field("client-info").bulk(client.trim_end());
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use crate::ports::redis::command::{Command, CommandTable};
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 
 pub(crate) fn command(table: &CommandTable, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    describe_all(table.all(), reply);
+    describe_all(table.all().iter().copied(), reply);
     Ok(())
 }
 
@@ -16,8 +16,7 @@ pub(crate) fn count(table: &CommandTable, _: Args<'_>, reply: &mut Reply<'_>) ->
 
 pub(crate) fn info(table: &CommandTable, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     if args.len() == 2 {
-        describe_all(table.all(), reply);
-        return Ok(());
+        return command(table, args, reply);
     }
     reply.array(args.len() - 2);
     for name in args.from(2) {
@@ -73,7 +72,7 @@ pub(crate) fn docs(table: &CommandTable, args: Args<'_>, reply: &mut Reply<'_>) 
     Ok(())
 }
 
-fn describe_all(commands: &[&Command], reply: &mut Reply<'_>) {
+fn describe_all(commands: impl ExactSizeIterator<Item = &'static Command>, reply: &mut Reply<'_>) {
     reply.array(commands.len());
     for command in commands {
         describe(command, reply);
@@ -96,10 +95,7 @@ fn describe(command: &Command, reply: &mut Reply<'_>) {
         reply.bulk(tip);
     }
     reply.set(0);
-    reply.array(command.subcommands.len());
-    for command in command.subcommands {
-        describe(command, reply);
-    }
+    describe_all(command.subcommands.iter(), reply);
 }
 
 fn statuses(names: &[&str], reply: &mut Reply<'_>) {
@@ -120,10 +116,7 @@ fn document_all(commands: &[&Command], reply: &mut Reply<'_>) {
         ];
         reply.bulk(command.name);
         reply.map(fields.len() + usize::from(!command.subcommands.is_empty()));
-        for (field, value) in fields {
-            reply.bulk(field);
-            reply.bulk(value);
-        }
+        reply.text_fields(fields);
         if !command.subcommands.is_empty() {
             reply.bulk("subcommands");
             document_all(&command.subcommands.iter().collect::<Vec<_>>(), reply);

@@ -172,9 +172,6 @@ pub(crate) fn get(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     let asked = |name: &str| args.from(2).any(|pattern| glob::matches(pattern, name.as_bytes(), true));
     let chosen: Vec<_> = settings(session).into_iter().filter(|(name, _)| asked(name)).collect();
     reply.map(chosen.len());
-    for (name, value) in chosen {
-        reply.bulk(name);
-        reply.bulk(value);
-    }
+    reply.text_fields(chosen);
     Ok(())
 }

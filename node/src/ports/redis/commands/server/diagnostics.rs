@@ -22,10 +22,8 @@ pub(crate) fn histogram(session: &mut Session, args: Args<'_>, reply: &mut Reply
         let buckets = latencies.cumulative();
         reply.bulk(name);
         reply.map(2);
-        reply.bulk("calls");
-        reply.count(buckets.last().map_or(0, |(_, calls)| *calls as usize));
-        reply.bulk("histogram_usec");
-        reply.map(buckets.len());
+        reply.field("calls").count(buckets.last().map_or(0, |(_, calls)| *calls as usize));
+        reply.field("histogram_usec").map(buckets.len());
         for (micros, calls) in buckets {
             reply.count(micros as usize);
             reply.count(calls as usize);

@@ -8,7 +8,6 @@ use tokio::time::Instant;
 
 use super::require_server;
 use crate::base::process::ProcessorTime;
-use crate::engine::Engine;
 use crate::ports::redis::commands::role::{Role, checks_role_by_info, reply_once_decided};
 use crate::ports::redis::commands::sentinel::{address_of, run_id};
 use crate::ports::redis::protocol::{Args, CommandResult, Reply};
@@ -366,25 +365,17 @@ fn namespaces(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
     }
 }
 
+/// Adds the counts that have no equivalent in Redis.
 fn rumour(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
-    text.field("node", session.engine.node());
-    text.field("cluster", &session.engine.replica().status.cluster);
-    for (name, count) in cluster_counts(&session.engine) {
-        text.field(name, count);
-    }
-}
-
-/// Returns the counts that have no equivalent in Redis, by their names in `INFO`.
-fn cluster_counts(engine: &Engine) -> [(&'static str, u64); 7] {
+    let engine = &session.engine;
     let replica = engine.replica();
-    let invalidations = replica.store.invalidations().len();
-    [
-        ("members", engine.members().len() as u64),
-        ("tombstones", replica.store.tombstones() as u64),
-        ("invalidations", invalidations as u64),
-        ("stubs", engine.memory().stubs),
-        ("conflicts", replica.counters.conflicts.get()),
-        ("replication_queued", replica.fanout.queued() as u64),
-        ("sync_sessions", replica.counters.sync_sessions.get()),
-    ]
+    text.field("node", engine.node());
+    text.field("cluster", &replica.status.cluster);
+    text.field("members", engine.members().len());
+    text.field("tombstones", replica.store.tombstones());
+    text.field("invalidations", replica.store.invalidations().len());
+    text.field("stubs", engine.memory().stubs);
+    text.field("conflicts", replica.counters.conflicts.get());
+    text.field("replication_queued", replica.fanout.queued());
+    text.field("sync_sessions", replica.counters.sync_sessions.get());
 }

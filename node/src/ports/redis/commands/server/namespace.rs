@@ -58,10 +58,7 @@ pub(crate) fn list(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) ->
         }
         reply.map(rules.len() + 2);
         let own = [("name", settings.name), ("prefix", settings.prefix)];
-        for (rule, value) in own.into_iter().chain(rules) {
-            reply.bulk(rule);
-            reply.bulk(value);
-        }
+        reply.text_fields(own.into_iter().chain(rules));
     }
     Ok(())
 }

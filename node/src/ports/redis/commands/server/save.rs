@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use super::require_server;
+use crate::ports::redis::commands::arguments::final_flag;
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::server_state::Shutdown;
 use crate::ports::redis::session::Session;
@@ -27,9 +28,7 @@ pub(crate) fn save_in_background(
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> CommandResult {
-    if args.len() > 2 || args.from(1).any(|word| !word.eq_ignore_ascii_case(b"schedule")) {
-        return Err(CommandError::Syntax);
-    }
+    final_flag(args, 1, b"schedule")?;
     let snapshotter = session.engine.snapshotter()?;
     // Cluster clients send this command to every node, so the snapshot that another node has begun is no obstacle.
     let is_repeated = Arc::strong_count(&session.server.background_saves) > 1;

@@ -4,6 +4,7 @@ use rumour_crdt::{Kind, PayloadRef};
 
 use crate::engine::{Edit, Engine, element_bytes};
 use crate::ports::redis::commands::arguments::name;
+use crate::ports::redis::commands::collections::read_collection;
 use crate::ports::redis::commands::sets::members::members;
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::session::Session;
@@ -51,10 +52,7 @@ pub(crate) fn smove(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
     let source = args.at(1);
     let destination = args.at(2);
     let member = args.at(3);
-    let there = engine.read(source, |view| {
-        let now_ms = view.map_or(0, |view| view.now_ms());
-        members(view).map(|fields| fields.map(|fields| fields.contains(member, now_ms)))
-    })?;
+    let there = read_collection(session, source, members, |set, now_ms| Some(set.contains(member, now_ms)))?;
     let moved = match there {
         None => false,
         Some(there) => {

@@ -3,6 +3,7 @@
 use rumour_crdt::{Fields, Kind, Member, OwnedName};
 
 use crate::engine::View;
+use crate::ports::redis::commands::collections::read_collection;
 use crate::ports::redis::commands::single_elements::{of_kind, read_element};
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::session::Session;
@@ -12,20 +13,10 @@ pub(crate) fn members(view: Option<View<'_>>) -> Result<Option<&Fields<()>>, Com
     view.map(|view| view.members().ok_or(CommandError::WrongType)).transpose()
 }
 
-pub(crate) fn contains(fields: Option<&Fields<()>>, member: &[u8], now_ms: u64) -> bool {
-    fields.is_some_and(|fields| fields.contains(member, now_ms))
-}
-
 /// Returns copies of all member names, so that the set is not locked while they are used.
 pub(crate) fn names(session: &Session, key: &[u8]) -> Result<Vec<OwnedName>, CommandError> {
-    session.engine.read(key, |view| {
-        let now_ms = view.map_or(0, |view| view.now_ms());
-        let fields = members(view)?;
-        Ok(fields
-            .into_iter()
-            .flat_map(|fields| fields.members(now_ms))
-            .map(|member| member.name().into())
-            .collect())
+    read_collection(session, key, members, |fields, now_ms| {
+        fields.members(now_ms).map(|member| member.name().into()).collect()
     })
 }
 
@@ -73,8 +64,6 @@ pub(crate) fn smismember(session: &mut Session, args: Args<'_>, reply: &mut Repl
 }
 
 pub(crate) fn scard(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let count =
-        session.engine.read(args.at(1), |view| members(view).map(|fields| fields.map_or(0, Fields::len)));
-    reply.count(count?);
+    reply.count(read_collection(session, args.at(1), members, |fields, _| fields.len())?);
     Ok(())
 }

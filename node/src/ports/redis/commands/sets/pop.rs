@@ -5,7 +5,7 @@ use rumour_crdt::OwnedName;
 
 use crate::base::worker;
 use crate::engine::Writer;
-use crate::ports::redis::commands::arguments::positive_count;
+use crate::ports::redis::commands::arguments::{at_most, positive_count};
 use crate::ports::redis::commands::multi_pop::MANY_POPPED;
 use crate::ports::redis::commands::random_elements::{generator, sample};
 use crate::ports::redis::commands::sets::members::{members, write_set};
@@ -13,9 +13,7 @@ use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::session::Session;
 
 pub(crate) fn spop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    if args.len() > 3 {
-        return Err(CommandError::Syntax);
-    }
+    at_most(args, 3)?;
     let count = args.get(2).map(positive_count).transpose()?;
     let limit = count.unwrap_or(1);
     let mut rng = generator(session);

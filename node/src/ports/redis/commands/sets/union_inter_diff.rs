@@ -3,17 +3,18 @@
 //! An intersection copies only the smallest set, and a difference only the first. The copied members are then
 //! looked up in the other sets.
 
-use rumour_crdt::{Fields, OwnedName};
+use rumour_crdt::OwnedName;
 
 use crate::engine::element_bytes;
 use crate::ports::redis::commands::arguments::limit_option;
+use crate::ports::redis::commands::collections::read_collection;
 use crate::ports::redis::commands::intersection_size::intersection_size;
-use crate::ports::redis::commands::sets::members::{contains, members, names, write_set};
+use crate::ports::redis::commands::sets::members::{members, names, write_set};
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_i64};
 use crate::ports::redis::session::Session;
 
-#[derive(Debug, Clone, Copy)]
-enum Operation {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Operation {
     Union,
     Intersection,
     Difference,
@@ -44,10 +45,7 @@ impl Operation {
 
 /// Counts the members of each set. This checks all types, even if one key already decides the result.
 fn sizes_of(session: &Session, keys: &[&[u8]]) -> Result<Vec<usize>, CommandError> {
-    let size = |key: &&[u8]| {
-        session.engine.read(key, |view| members(view).map(|fields| fields.map_or(0, Fields::len)))
-    };
-    keys.iter().map(size).collect()
+    keys.iter().map(|key| read_collection(session, key, members, |fields, _| fields.len())).collect()
 }
 
 /// Returns the members of the set `keys[of]` that all other sets contain if `wanted` is true, or that none of
@@ -67,7 +65,7 @@ fn filter_members(
         session.engine.read(key, |view| {
             let now_ms = view.map_or(0, |view| view.now_ms());
             let fields = members(view)?;
-            left.retain(|name| contains(fields, name, now_ms) == wanted);
+            left.retain(|name| fields.is_some_and(|fields| fields.contains(name, now_ms)) == wanted);
             Ok::<_, CommandError>(())
         })?;
     }

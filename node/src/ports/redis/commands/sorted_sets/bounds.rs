@@ -1,11 +1,11 @@
 //! Sorted-set ranges by rank, score or name, and the selection of their members.
 
-use std::ops::{Bound, Range, RangeBounds};
+use std::ops::{Bound, RangeBounds};
 
 use rumour_crdt::{Fields, Name, Score};
 
 use crate::engine::Engine;
-use crate::ports::redis::commands::arguments::integer;
+use crate::ports::redis::commands::arguments::{integer, ranks};
 use crate::ports::redis::commands::short_requests::FEW_ELEMENTS;
 use crate::ports::redis::protocol::{CommandError, parse_score_bound};
 
@@ -171,19 +171,6 @@ impl<'a> NameBound<'a> {
             Self::At(bound) => bound,
         }
     }
-}
-
-/// Returns the ranks from `start` to `stop` that exist in a set of `len` members. Negative ranks count from
-/// the end.
-fn ranks(start: i64, stop: i64, len: usize) -> Range<usize> {
-    let len = i64::try_from(len).unwrap_or(i64::MAX);
-    let from_end = |rank: i64| if rank < 0 { rank.saturating_add(len) } else { rank };
-    let start = from_end(start).max(0);
-    let stop = from_end(stop).min(len - 1);
-    if start > stop {
-        return 0..0;
-    }
-    usize::try_from(start).unwrap_or(0)..usize::try_from(stop).map_or(0, |stop| stop + 1)
 }
 
 #[cfg(test)]

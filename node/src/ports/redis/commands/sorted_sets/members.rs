@@ -4,7 +4,6 @@ use rumour_crdt::{Fields, Member, OwnedName, Score};
 
 use crate::engine::{View, Writer, element_bytes};
 use crate::ports::redis::protocol::{CommandError, CommandResult, Reply};
-use crate::ports::redis::session::Session;
 
 /// A member with its score, copied so that the sorted set is not locked while it is used.
 pub(crate) type Scored = (OwnedName, f64);
@@ -16,19 +15,6 @@ pub(crate) fn sorted(view: Option<View<'_>>) -> Result<Option<&Fields<Score>>, C
 
 pub(crate) fn score(fields: Option<&Fields<Score>>, member: &[u8], now_ms: u64) -> Option<f64> {
     fields.and_then(|fields| fields.member(member, now_ms)).map(Member::score)
-}
-
-/// Reads a key that must be a sorted set. Returns `nothing` if the key does not exist.
-pub(crate) fn read<R>(
-    session: &Session,
-    key: &[u8],
-    nothing: R,
-    read: impl FnOnce(&Fields<Score>, u64) -> R,
-) -> Result<R, CommandError> {
-    session.engine.read(key, |view| {
-        let now_ms = view.map_or(0, |view| view.now_ms());
-        Ok(sorted(view)?.map_or(nothing, |fields| read(fields, now_ms)))
-    })
 }
 
 /// Overwrites a key with `members`, or deletes it if `members` is empty.

@@ -4,7 +4,7 @@
 
 use crate::base::database::name_of;
 use crate::base::worker;
-use crate::ports::redis::commands::arguments::{blocking_timeout, positive_count};
+use crate::ports::redis::commands::arguments::{at_most, blocking_timeout, positive_count};
 use crate::ports::redis::commands::multi_pop::{MANY_POPPED, MultiPop};
 use crate::ports::redis::commands::sorted_sets::bounds::Bounds;
 use crate::ports::redis::commands::sorted_sets::members::{Scored, write_members};
@@ -45,9 +45,7 @@ pub(crate) fn bzmpop_interest(args: Args<'_>) -> Option<Interest> {
 }
 
 fn pop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>, end: End) -> CommandResult {
-    if args.len() > 3 {
-        return Err(CommandError::Syntax);
-    }
+    at_most(args, 3)?;
     let count = args.get(2).map(positive_count).transpose()?;
     let request = MultiPop { keys: args.until(2).without(1), end, count: count.unwrap_or(1) };
     let format = if count.is_some() { Format::Members } else { Format::Member };

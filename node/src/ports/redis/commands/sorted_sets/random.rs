@@ -1,28 +1,16 @@
 //! `ZRANDMEMBER`.
 
-use rumour_crdt::OwnedName;
+use rumour_crdt::{Member, OwnedName, Score};
 
-use crate::ports::redis::commands::random_elements::{ChosenElements, generator, parse_count};
-use crate::ports::redis::commands::sorted_sets::members::{read, write_member};
+use crate::ports::redis::commands::random_elements::{Picks, pick_elements};
+use crate::ports::redis::commands::sorted_sets::members::{sorted, write_member};
 use crate::ports::redis::protocol::{Args, CommandResult, Reply};
 use crate::ports::redis::session::Session;
 
 pub(crate) fn zrandmember(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let (count, scores) = parse_count(args, b"withscores")?;
-    let mut rng = generator(session);
-    let chosen = read(session, args.at(1), ChosenElements::none(), |fields, now_ms| {
-        ChosenElements::choose(fields, now_ms, count.unwrap_or(1), &mut rng, |member| {
-            (OwnedName::from(member.name()), member.score())
-        })
-    })?;
-    if count.is_some() {
-        reply.pairs(chosen.len(), scores);
-    } else if chosen.len() == 0 {
-        reply.null();
-    }
-    chosen.write(&mut rng, |(name, score)| {
-        write_member(reply, name, scores.then_some(*score));
-        !reply.overflowed()
-    });
-    Ok(())
+    let picks = Picks::parse(args, b"withscores")?;
+    let copy = |member: Member<'_, Score>| (OwnedName::from(member.name()), member.score());
+    pick_elements(session, args.at(1), reply, picks, sorted, copy, |(name, score), reply| {
+        write_member(reply, name, picks.with_values.then_some(*score));
+    })
 }

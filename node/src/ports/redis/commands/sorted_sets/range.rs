@@ -4,9 +4,10 @@ use rumour_crdt::Name;
 
 use crate::engine::Engine;
 use crate::ports::redis::commands::arguments::integer;
+use crate::ports::redis::commands::collections::read_collection;
 use crate::ports::redis::commands::short_requests::replaces_few;
 use crate::ports::redis::commands::sorted_sets::bounds::{Bounds, By};
-use crate::ports::redis::commands::sorted_sets::members::{Scored, read, replace, sorted, write_members};
+use crate::ports::redis::commands::sorted_sets::members::{Scored, replace, sorted, write_members};
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::session::Session;
 
@@ -142,8 +143,9 @@ pub(crate) fn zrevrangebylex(session: &mut Session, args: Args<'_>, reply: &mut 
 
 pub(crate) fn zrangestore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let Request { bounds, reverse, skip, limit, .. } = Request::parse(Form::STORE, args, 3)?;
-    let members: Vec<Scored> =
-        read(session, args.at(2), Vec::new(), |fields, _| bounds.select(fields, reverse, skip, limit))?;
+    let members: Vec<Scored> = read_collection(session, args.at(2), sorted, |fields, _| {
+        bounds.select(fields, reverse, skip, limit)
+    })?;
     session.store_result(args.at(1), members.len(), |key| replace(key, &members))?;
     reply.count(members.len());
     Ok(())
@@ -159,6 +161,6 @@ pub(crate) fn zlexcount(session: &mut Session, args: Args<'_>, reply: &mut Reply
 
 fn count(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, by: By) -> CommandResult {
     let bounds = Bounds::parse(by, args.at(2), args.at(3))?;
-    reply.count(read(session, args.at(1), 0, |fields, _| bounds.count(fields))?);
+    reply.count(read_collection(session, args.at(1), sorted, |fields, _| bounds.count(fields))?);
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! `ZRANK` and `ZREVRANK`.
 
-use crate::ports::redis::commands::sorted_sets::members::{read, score};
+use crate::ports::redis::commands::collections::read_collection;
+use crate::ports::redis::commands::sorted_sets::members::{score, sorted};
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::session::Session;
 
@@ -25,7 +26,7 @@ fn rank(
         (Some(_), 4) => return Err(CommandError::Syntax),
         (Some(_), _) => return Err(CommandError::Arity { command }),
     };
-    let found = read(session, args.at(1), None, |fields, now_ms| {
+    let found = read_collection(session, args.at(1), sorted, |fields, now_ms| {
         let score = score(Some(fields), args.at(2), now_ms)?;
         Some((rank_from(fields.index().rank_of(score, args.at(2)), fields.len()), score))
     })?;

@@ -2,8 +2,9 @@
 
 use rumour_crdt::Kind;
 
+use crate::ports::redis::commands::collections::read_collection;
 use crate::ports::redis::commands::single_elements::{of_kind, read_element};
-use crate::ports::redis::commands::sorted_sets::members::read;
+use crate::ports::redis::commands::sorted_sets::members::sorted;
 use crate::ports::redis::protocol::{Args, CommandResult, Reply};
 use crate::ports::redis::session::Session;
 
@@ -24,6 +25,6 @@ pub(crate) fn zmscore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'
 }
 
 pub(crate) fn zcard(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    reply.count(read(session, args.at(1), 0, |fields, _| fields.len())?);
+    reply.count(read_collection(session, args.at(1), sorted, |fields, _| fields.len())?);
     Ok(())
 }

@@ -11,16 +11,10 @@ use rumour_crdt::{Fields, Kind, Member, OwnedName};
 use crate::engine::View;
 use crate::ports::redis::commands::arguments::{integer, limit_option};
 use crate::ports::redis::commands::intersection_size::intersection_size;
+use crate::ports::redis::commands::sets::union_inter_diff::Operation;
 use crate::ports::redis::commands::sorted_sets::members::{Scored, replace, write_members};
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_f64};
 use crate::ports::redis::session::Session;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Operation {
-    Union,
-    Intersection,
-    Difference,
-}
 
 /// The function that combines a member's scores from several sets.
 #[derive(Debug, Clone, Copy)]

@@ -44,8 +44,6 @@ pub(super) enum StreamError {
         "The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option."
     )]
     GroupId,
-    #[error("unknown subcommand or wrong number of arguments for '{0}'. Try {1} HELP.")]
-    SubcommandSyntax(String, &'static str),
 }
 
 /// The errors of consumer groups, each with its code.

@@ -3,12 +3,11 @@
 use rumour_crdt::{Stream, StreamId};
 
 use super::entries::{count_or_all, stream_of, write_entries, write_entry};
-use super::error::StreamError;
 use super::groups::info::write_full;
 use super::id;
 use super::trim::BATCH_ENTRIES;
 use crate::engine::StreamMetadata;
-use crate::ports::redis::commands::arguments::{integer, text};
+use crate::ports::redis::commands::arguments::{integer, subcommand_syntax};
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::session::Session;
 use crate::replica::consumer_groups::Group;
@@ -32,8 +31,7 @@ pub(crate) fn stream(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
         }
         reply.map(SUMMARY_PAIRS + 3);
         write_summary(stream, reply);
-        reply.bulk("groups");
-        reply.count(Group::names_in(stream).count());
+        reply.field("groups").count(Group::names_in(stream).count());
         for (name, entry) in
             [("first-entry", stream.iter().next()), ("last-entry", stream.iter().next_back())]
         {
@@ -57,7 +55,7 @@ fn full_count(args: Args<'_>) -> Result<Option<usize>, CommandError> {
             let count = integer(args.at(5))?;
             Ok(Some(if count < 0 { DEFAULT_COUNT } else { count_or_all(count) }))
         }
-        _ => Err(StreamError::SubcommandSyntax(text(args.at(1)), "XINFO").into()),
+        _ => Err(subcommand_syntax(args, "XINFO")),
     }
 }
 
@@ -65,18 +63,12 @@ fn write_summary(stream: Stream<'_>, reply: &mut Reply<'_>) {
     let metadata = StreamMetadata::of(stream);
     // There is no radix tree, but clients expect its sizes. These are about what Redis would report.
     let batches = stream.len().div_ceil(BATCH_ENTRIES);
-    reply.bulk("length");
-    reply.count(stream.len());
-    reply.bulk("radix-tree-keys");
-    reply.count(batches);
-    reply.bulk("radix-tree-nodes");
-    reply.count(batches + 1);
-    reply.bulk("last-generated-id");
-    reply.bulk(id::format(metadata.last_id));
-    reply.bulk("max-deleted-entry-id");
-    reply.bulk(id::format(metadata.max_deleted_id));
-    reply.bulk("entries-added");
-    reply.integer(i64::try_from(metadata.entries_added).unwrap_or(i64::MAX));
-    reply.bulk("recorded-first-entry-id");
-    reply.bulk(id::format(stream.iter().next().map_or(StreamId::MIN, StreamId::of)));
+    reply.field("length").count(stream.len());
+    reply.field("radix-tree-keys").count(batches);
+    reply.field("radix-tree-nodes").count(batches + 1);
+    reply.field("last-generated-id").bulk(id::format(metadata.last_id));
+    reply.field("max-deleted-entry-id").bulk(id::format(metadata.max_deleted_id));
+    reply.field("entries-added").unsigned(metadata.entries_added);
+    let first_id = stream.iter().next().map_or(StreamId::MIN, StreamId::of);
+    reply.field("recorded-first-entry-id").bulk(id::format(first_id));
 }

@@ -33,8 +33,7 @@ pub(crate) fn lcs(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
         reply.map(2);
         reply.bulk("matches");
         options.write_runs(&runs, reply);
-        reply.bulk("len");
-        reply.count(len);
+        reply.field("len").count(len);
     } else if options.counts {
         reply.count(len);
     } else {

@@ -2,7 +2,7 @@
 //!
 //! Each change replaces the whole value, so the later of two concurrent changes wins.
 
-use crate::ports::redis::commands::arguments::{integer, string};
+use crate::ports::redis::commands::arguments::{integer, ranks, string};
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::session::Session;
 use crate::replica::state::limits::WriteLimits;
@@ -23,15 +23,8 @@ fn check_length(limits: &WriteLimits, bytes: usize) -> CommandResult {
 /// Returns the positions from `start` to `end`, inclusive, in a value of length `len`. Negative positions
 /// count from the end, and those before the beginning stand for the first position.
 pub(crate) fn clamped(start: i64, end: i64, len: usize) -> std::ops::Range<usize> {
-    let len = i64::try_from(len).unwrap_or(i64::MAX);
-    let from_start = |at: i64| if at < 0 { at.saturating_add(len).max(0) } else { at };
-    let start = from_start(start);
-    let end = from_start(end).min(len - 1);
-    if start > end || len == 0 {
-        return 0..0;
-    }
-    let index = |at: i64| usize::try_from(at).unwrap_or(0);
-    index(start)..index(end + 1)
+    let first = -i64::try_from(len).unwrap_or(i64::MAX);
+    ranks(start, end.max(first), len)
 }
 
 /// `GETRANGE` and `SUBSTR`.

@@ -3,7 +3,7 @@
 use rumour_crdt::{Stream, StreamId};
 
 use super::lag::Counters;
-use super::{no_group, write_number};
+use super::no_group;
 use crate::ports::redis::commands::streams::entries::stream_of;
 use crate::ports::redis::commands::streams::id;
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
@@ -14,10 +14,8 @@ pub(crate) fn groups(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
     session.engine.read(args.at(2), |view| {
         let stream = stream_of(view)?.ok_or(CommandError::NoSuchKey)?;
         write_groups(stream, 6, reply, |group, cursor, reply| {
-            reply.bulk("consumers");
-            reply.count(group.elements(Part::Consumer).count());
-            reply.bulk("pending");
-            reply.count(group.count_pending());
+            reply.field("consumers").count(group.elements(Part::Consumer).count());
+            reply.field("pending").count(group.count_pending());
             write_progress(stream, cursor, reply);
         });
         Ok(())
@@ -33,12 +31,9 @@ pub(crate) fn consumers(session: &mut Session, args: Args<'_>, reply: &mut Reply
         reply.array(loads.len());
         for (consumer, count) in loads {
             reply.map(4);
-            reply.bulk("name");
-            reply.bulk(consumer.name);
-            reply.bulk("pending");
-            reply.count(count);
-            reply.bulk("idle");
-            write_number(now_ms.saturating_sub(consumer.seen_ms), reply);
+            reply.field("name").bulk(consumer.name);
+            reply.field("pending").count(count);
+            reply.field("idle").unsigned(now_ms.saturating_sub(consumer.seen_ms));
             reply.bulk("inactive");
             write_time(consumer.active_ms.map(|at_ms| now_ms.saturating_sub(at_ms)), reply);
         }
@@ -57,14 +52,11 @@ pub(in crate::ports::redis::commands::streams) fn write_full(
         let listed = Vec::from_iter(group.pending(StreamId::MIN).take(count));
         write_pending(group.count_pending(), &listed, Some(group), reply);
         let loads = group.loads();
-        reply.bulk("consumers");
-        reply.array(loads.len());
+        reply.field("consumers").array(loads.len());
         for (consumer, load) in loads {
             reply.map(5);
-            reply.bulk("name");
-            reply.bulk(consumer.name);
-            reply.bulk("seen-time");
-            write_number(consumer.seen_ms, reply);
+            reply.field("name").bulk(consumer.name);
+            reply.field("seen-time").unsigned(consumer.seen_ms);
             reply.bulk("active-time");
             write_time(consumer.active_ms, reply);
             let listed = Vec::from_iter(group.pending_of(consumer.id(), StreamId::MIN).take(count.min(load)));
@@ -85,15 +77,13 @@ fn write_groups(
     reply.array(groups.len());
     for (name, (group, cursor)) in &groups {
         reply.map(pairs);
-        reply.bulk("name");
-        reply.bulk(name);
+        reply.field("name").bulk(name);
         write(group, cursor, reply);
     }
 }
 
 fn write_progress(stream: Stream<'_>, cursor: &Cursor, reply: &mut Reply<'_>) {
-    reply.bulk("last-delivered-id");
-    reply.bulk(id::format(cursor.last_id));
+    reply.field("last-delivered-id").bulk(id::format(cursor.last_id));
     let read = cursor.entries_read.map(|read| i64::try_from(read).unwrap_or(i64::MAX));
     for (name, number) in [("entries-read", read), ("lag", Counters::of(stream).lag(cursor, stream))] {
         reply.bulk(name);
@@ -106,25 +96,23 @@ fn write_progress(stream: Stream<'_>, cursor: &Cursor, reply: &mut Reply<'_>) {
 
 /// Writes the number of pending entries and some of them. With a `group`, each names its consumer.
 fn write_pending(count: usize, listed: &[Pending], group: Option<&Group<'_>>, reply: &mut Reply<'_>) {
-    reply.bulk("pel-count");
-    reply.count(count);
-    reply.bulk("pending");
-    reply.array(listed.len());
+    reply.field("pel-count").count(count);
+    reply.field("pending").array(listed.len());
     for pending in listed {
         reply.array(3 + usize::from(group.is_some()));
         reply.bulk(id::format(pending.id));
         if let Some(group) = group {
             reply.bulk(group.consumer(pending.consumer).map(|consumer| consumer.name).unwrap_or_default());
         }
-        write_number(pending.delivered_ms, reply);
-        write_number(pending.deliveries, reply);
+        reply.unsigned(pending.delivered_ms);
+        reply.unsigned(pending.deliveries);
     }
 }
 
 /// Writes a time, or -1 for never.
 fn write_time(time_ms: Option<u64>, reply: &mut Reply<'_>) {
     match time_ms {
-        Some(time_ms) => write_number(time_ms, reply),
+        Some(time_ms) => reply.unsigned(time_ms),
         None => reply.integer(-1),
     }
 }

@@ -4,8 +4,8 @@ use rumour_crdt::StreamId;
 
 use super::no_group;
 use crate::engine::{GroupWriter, StreamMetadata, Writer};
-use crate::ports::redis::commands::arguments::{integer, text};
-use crate::ports::redis::commands::streams::error::{GroupError, StreamError};
+use crate::ports::redis::commands::arguments::{integer, subcommand_syntax};
+use crate::ports::redis::commands::streams::error::GroupError;
 use crate::ports::redis::commands::streams::id;
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::session::Session;
@@ -27,17 +27,13 @@ impl Options {
                 continue;
             }
             let value = words.next().filter(|_| option.eq_ignore_ascii_case(b"entriesread"));
-            options.entries_read = match integer(value.ok_or_else(|| bad_syntax(args))?)? {
+            options.entries_read = match integer(value.ok_or_else(|| subcommand_syntax(args, "XGROUP"))?)? {
                 -1 => None,
                 read => Some(u64::try_from(read).map_err(|_| GroupError::NegativeEntriesRead)?),
             };
         }
         Ok(options)
     }
-}
-
-fn bad_syntax(args: Args<'_>) -> CommandError {
-    StreamError::SubcommandSyntax(text(args.at(1)), "XGROUP").into()
 }
 
 pub(crate) fn create(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
@@ -48,7 +44,7 @@ pub(crate) fn create(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
         if present.is_none() && !makes_stream {
             return Err(GroupError::NoKey.into());
         } else if args.len() > 8 {
-            return Err(bad_syntax(args));
+            return Err(subcommand_syntax(args, "XGROUP"));
         }
         let (metadata, is_taken) = present.unwrap_or_default();
         let start = if args.at(4) == b"$" { metadata.last_id } else { id::parse(args.at(4))? };
@@ -69,7 +65,7 @@ pub(crate) fn set_id(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
     let entries_read = Options::parse(args, false)?.entries_read;
     change(session, args, |writer| {
         let start = match args.at(4) {
-            _ if args.len() > 7 => return Err(bad_syntax(args)),
+            _ if args.len() > 7 => return Err(subcommand_syntax(args, "XGROUP")),
             b"$" => StreamMetadata::of(writer.group().stream).last_id,
             b"-" => StreamId::MIN,
             b"+" => StreamId::MAX,

@@ -66,7 +66,3 @@ fn write_entries_with(stream: Stream<'_>, id: StreamId, reply: &mut Reply<'_>) -
     entries.clone().for_each(|entry| write_entry(entry, reply));
     entries.count()
 }
-
-fn write_number(number: u64, reply: &mut Reply<'_>) {
-    reply.integer(i64::try_from(number).unwrap_or(i64::MAX));
-}

@@ -3,7 +3,7 @@
 use rumour_crdt::StreamId;
 use smallvec::SmallVec;
 
-use super::{group_of, no_key_or_group, write_number};
+use super::{group_of, no_key_or_group};
 use crate::ports::redis::commands::arguments::integer;
 use crate::ports::redis::commands::streams::id;
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
@@ -83,8 +83,8 @@ pub(crate) fn xpending(session: &mut Session, args: Args<'_>, reply: &mut Reply<
             reply.array(4);
             reply.bulk(id::format(id));
             reply.bulk(group.consumer(consumer).map(|consumer| consumer.name).unwrap_or_default());
-            write_number(now_ms.saturating_sub(delivered_ms), reply);
-            write_number(deliveries, reply);
+            reply.unsigned(now_ms.saturating_sub(delivered_ms));
+            reply.unsigned(deliveries);
         }
         Ok(())
     })
