@@ -21,7 +21,7 @@
 //! after `accept_loss_after`, it need not wait for an absent member. In those cases late copies must be recognisable as
 //! dead: the merged writes cover all that it removed, without a gap, or a debt guards an evictable key. Only a node
 //! that stays overfull waives that.
-//! `replica/state/removal/round.rs` finds the times, and `Store::may_tombstone_go` decides for each record.
+//! `replica/state/removal/round.rs` finds the times, and `TombstoneCollector::may_tombstone_go` decides for each record.
 //!
 //! This module does no I/O. Other modules use the [questions] and [inputs] of [`Progress`]. Only `replica/state/removal/`,
 //! which combines the evidence with the configuration and the outboxes, may import [evidence].

@@ -85,10 +85,11 @@ impl<'a> Journal<'a> {
             }
             entry
         };
-        if let Some(entry) = entry.filter(|_| !self.replica.store.slots.is_foreign(key)) {
-            self.replica
-                .store
-                .invalidate_if(key, self.replica.clock.due_ms(), |cached| journal::voids(&entry, cached));
+        let store = &self.replica.store;
+        if let Some(entry) = entry
+            && !store.slots.is_foreign(key)
+        {
+            store.invalidate_if(key, self.replica.clock.due_ms(), |cached| journal::voids(&entry, cached));
         }
     }
 }

@@ -16,9 +16,8 @@ use crate::replica::loads::{
 use crate::replica::namespace::LOAD_LIMIT;
 use crate::replica::outbox::{OutboundChange, Priority};
 use crate::replica::progress::Transfer;
-use crate::replica::store::Changing;
-use crate::replica::store::Held;
 use crate::replica::store::invalidations::Basis;
+use crate::replica::store::{Changing, Held};
 
 /// The maximum time that a load waits after a write of its key, until the loaded value is sure to get a later
 /// stamp. If clocks differ by more, the value is not cached.
@@ -121,9 +120,8 @@ impl Loader<'_> {
             ended_ms.saturating_add(entry.tags().stale_ms().map_or(stale_ms, |own| own.min(stale_ms)));
         let stamp = entry.stamp();
         let tags = entry.tags().clone();
-        self.loading
-            .stale
-            .keep(key, StaleValue { value, stamp, tags, written: entry.newest(), newest, until_ms });
+        let stale = StaleValue { value, stamp, tags, written: entry.newest(), newest, until_ms };
+        self.loading.stale.keep(key, stale);
     }
 
     /// Returns the stale value of a key, if it is still usable given the latest known write `known`.
@@ -160,11 +158,9 @@ impl Loader<'_> {
                 return Some(LoadDecision::Ended(stale));
             }
         }
-        let left = self.loading.sources.rests(
-            &self.replica.namespaces.now().of(key),
-            self.replica.namespaces.now().loading(key).breaker,
-            now,
-        )?;
+        let namespace = self.replica.namespaces.now().of(key);
+        let breaker = self.replica.namespaces.now().loading(key).breaker;
+        let left = self.loading.sources.rests(&namespace, breaker, now)?;
         let left_alone = || {
             let reason = format!("its source has failed repeatedly; the next attempt is in {left:.0?}");
             LoadOutcome::Failed(reason)
@@ -350,11 +346,8 @@ impl Loader<'_> {
                 return Kept::No;
             }
             let loaded = Entry::value(value.clone(), ends_at_ms, stamp, present.as_ref()).tagged(tags);
-            self.replica.store.replace_entry(
-                key,
-                present,
-                self.replica.namespaces.now().key_rules(key).stored(loaded),
-            );
+            let stored = self.replica.namespaces.now().key_rules(key).stored(loaded);
+            self.replica.store.replace_entry(key, present, stored);
             Kept::Yes
         });
         if kept == Kept::Yes {

@@ -50,11 +50,8 @@ impl Replica {
             {
                 let mut filling = self.filling.lock();
                 filling.gain(&gained);
-                self.store.move_protection().follow_move(
-                    !has_outage,
-                    &filling.gained,
-                    self.clock.send_time(),
-                );
+                let clock = self.clock.send_time();
+                self.store.move_protection().follow_move(!has_outage, &filling.gained, clock);
             }
             self.progress().handle_gained_slots();
         }

@@ -284,14 +284,8 @@ impl Store {
             entry.expire(now_ms);
             self.hide_incoming(key, &mut entry, true);
             if apply_flush(key, &mut entry, shard.flushed()) {
-                self.merge(
-                    shard,
-                    at,
-                    IncomingEntry { entry, writer: ANY_WRITER },
-                    now_ms,
-                    Checks::default(),
-                    |_, _| false,
-                );
+                let incoming = IncomingEntry { entry, writer: ANY_WRITER };
+                self.merge(shard, at, incoming, now_ms, Checks::default(), |_, _| false);
             }
         }
     }

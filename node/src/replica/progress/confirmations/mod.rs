@@ -100,8 +100,6 @@ impl Confirmed {
 
 impl Confirmations {
     pub(crate) fn new(me: ActorId) -> Self {
-        let is_joining = false;
-        let has_adopted = false;
         Self {
             me,
             notice_delay: Timeouts::default().notice_delay,
@@ -111,8 +109,8 @@ impl Confirmations {
             floor_adopted: Default::default(),
             assigned: Default::default(),
             outage_at: Default::default(),
-            is_joining,
-            has_adopted,
+            is_joining: false,
+            has_adopted: false,
             writers: Default::default(),
             owners: Default::default(),
             received: Default::default(),

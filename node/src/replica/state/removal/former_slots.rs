@@ -7,8 +7,7 @@
 use rumour_transport::NodeId;
 use tokio::time::Instant;
 
-use super::Remover;
-use super::State;
+use super::{Remover, State};
 use crate::cluster::slot_set::SlotSet;
 use crate::replica::progress::Transfer;
 use crate::replica::progress::evidence::DirectAccess;
@@ -41,10 +40,8 @@ impl Remover<'_> {
             let former = &mut self.removals.state.lock().former;
             let slots = former.iter().fold(given_up.clone(), |slots, former| &slots | &former.slots);
             self.replica.store.slots.set_former(&slots);
-            *former = Some(FormerSlots {
-                slots,
-                hold: Some(self.replica.progress().begin_transfer(Instant::now())),
-            });
+            let hold = self.replica.progress().begin_transfer(Instant::now());
+            *former = Some(FormerSlots { slots, hold: Some(hold) });
         }
     }
 

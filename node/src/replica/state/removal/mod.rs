@@ -167,11 +167,8 @@ impl Remover<'_> {
         let is_same_cluster = state.coverage.follow(lineage, holds, self.replica.clock.send_time());
         if state.coverage.changes != before {
             // The members of another cluster were not part of the earlier agreements.
-            self.replica.progress().merged().retain(&if is_same_cluster {
-                state.covered_slots()
-            } else {
-                SlotSet::none()
-            });
+            let kept = if is_same_cluster { state.covered_slots() } else { SlotSet::none() };
+            self.replica.progress().merged().retain(&kept);
             state.coverage.note_minted(ActorId::new(self.replica.incarnation), self.replica.clock.minted());
             self.removals.wanted.notify_one();
         }
@@ -232,11 +229,8 @@ impl Remover<'_> {
 
     /// Returns whether this node has removed records without a member, which has not synced with it since.
     pub(crate) fn has_left_behind(&self, member: ActorId) -> bool {
-        self.removals
-            .apart
-            .lock()
-            .get(&ActorId::new(self.replica.incarnation))
-            .is_some_and(|left| left.contains(&member))
+        let me = ActorId::new(self.replica.incarnation);
+        self.removals.apart.lock().get(&me).is_some_and(|left| left.contains(&member))
     }
 
     /// Keeps only the nodes whose copies a quorum read may combine with each other and with this node's.

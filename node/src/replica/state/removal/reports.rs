@@ -7,8 +7,7 @@ use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::NodeId;
 use tokio::time::Instant;
 
-use super::Remover;
-use super::State;
+use super::{Remover, State};
 use crate::cluster::slot_runs::SlotRuns;
 use crate::cluster::slot_set::SlotSet;
 use crate::replica::progress::evidence::DirectAccess;
@@ -52,9 +51,8 @@ impl Remover<'_> {
         let now = Instant::now();
         let oldest_transfer = || self.replica.progress().watermarks().oldest_transfer();
         let mark = state.marks.settle(now, clock, minted, self.replica.store.open_writes(), oldest_transfer);
-        self.replica
-            .fanout
-            .advance_marks(mark, || (self.replica.clock.minted(), self.replica.clock.latest()));
+        let latest = || (self.replica.clock.minted(), self.replica.clock.latest());
+        self.replica.fanout.advance_marks(mark, latest);
         mark
     }
 

@@ -7,9 +7,8 @@ use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::NodeId;
 use tokio::time::Instant;
 
-use super::Remover;
-use super::State;
 use super::floor::Reached;
+use super::{Remover, State};
 use crate::base::consistency::Consistency;
 use crate::base::fault_points::Limit;
 use crate::cluster::slot_runs::SlotRuns;
@@ -342,9 +341,8 @@ impl Remover<'_> {
             let watermarks = self.replica.progress().watermarks();
             // A member that is known only from the configuration has taken part in no agreement.
             if watermarks.owners_with([]).len() == owners.len() {
-                layers.push(
-                    state.coverage.agreed(agreed, clock, |writer| watermarks.had_ended(writer, agreed)),
-                );
+                let had_ended = |writer| watermarks.had_ended(writer, agreed);
+                layers.push(state.coverage.agreed(agreed, clock, had_ended));
             }
         }
         layers.into_iter().for_each(|layer| self.replica.progress().merged().add(layer, clock));
@@ -404,11 +402,8 @@ impl Remover<'_> {
     /// Removes the records that all members have agreed on.
     pub(crate) fn collect(&self, now: Instant) {
         let agreed = self.advance_watermarks(now);
-        self.collect_by(
-            CollectionRule { complete: agreed, until: agreed, lacks_members: false, forces: false },
-            Hlc::ZERO,
-            Consistency::Quorum,
-        );
+        let rule = CollectionRule { complete: agreed, until: agreed, lacks_members: false, forces: false };
+        self.collect_by(rule, Hlc::ZERO, Consistency::Quorum);
     }
 
     /// A dead foreign copy that an absent owner lacks goes only if `enough` owners have it.
@@ -418,13 +413,8 @@ impl Remover<'_> {
         let limit = self.replica.store.fault_points().limit(Limit::CollectedTombstones, COLLECT_LIMIT);
         let refuse_older = || _ = self.removals.stale_before_ms.fetch_max(known_at.millis(), Relaxed);
         let may_release = |key: &[u8]| self.replica.foreign_copies().is_delivered(key, enough);
-        let collected = self.replica.store.collector().collect(
-            rule,
-            limit,
-            || self.replica.clock.send_time(),
-            &refuse_older,
-            &may_release,
-        );
+        let now = || self.replica.clock.send_time();
+        let collected = self.replica.store.collector().collect(rule, limit, now, &refuse_older, &may_release);
         self.replica.counters.collected.add(collected.collected);
         self.replica.counters.collected_forced.add(collected.forced);
         collected

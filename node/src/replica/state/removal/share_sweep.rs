@@ -7,8 +7,7 @@
 
 use rumour_crdt::{ActorId, Hlc};
 
-use super::Remover;
-use super::State;
+use super::{Remover, State};
 use crate::replica::progress::evidence::DirectAccess;
 
 /// The progress of one sweep.
@@ -71,10 +70,8 @@ impl Remover<'_> {
 
     /// Returns whether a sweep covers the shares of this writer.
     pub(crate) fn sweeps_shares_of(&self, sweep: &ShareSweep, writer: ActorId) -> bool {
-        sweep.present.contains(&writer)
-            || sweep
-                .agreed
-                .is_some_and(|agreed| self.replica.progress().watermarks().had_ended(writer, agreed))
+        let had_ended = |agreed| self.replica.progress().watermarks().had_ended(writer, agreed);
+        sweep.present.contains(&writer) || sweep.agreed.is_some_and(had_ended)
     }
 
     /// Call this once the shares are listed, and after each round until it returns `true`. The listed shares that the

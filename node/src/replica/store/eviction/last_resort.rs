@@ -1,7 +1,6 @@
 //! The exhaustive search for a key to evict when sampling has found none.
 
-use super::Evictor;
-use super::{DEAD_SHARE, Room};
+use super::{DEAD_SHARE, Evictor, Room};
 use crate::base::database::{JOURNAL, database_of};
 use crate::replica::store::eviction::shares::weight;
 use crate::replica::store::layout::shard::Candidate;

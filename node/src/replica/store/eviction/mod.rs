@@ -297,13 +297,8 @@ impl Evictor<'_> {
     /// connected peer.
     pub(super) fn may_be_unacknowledged(&self, shard: usize, key: &[u8], held: Held<'_>) -> bool {
         let is_relayed = matches!(held, Held::Register(register) if register.stamp.actor != self.store.actor);
-        !is_relayed
-            && (self.memory.is_changing(shard)
-                || self
-                    .memory
-                    .hooks
-                    .get()
-                    .is_some_and(|hooks| (hooks.is_in_transit)(key, held.newest().time)))
+        let is_in_transit = |hooks: &Hooks| (hooks.is_in_transit)(key, held.newest().time);
+        !is_relayed && (self.memory.is_changing(shard) || self.memory.hooks.get().is_some_and(is_in_transit))
     }
 
     pub(super) fn evict(&self, candidate: Candidate, unacknowledged: bool) {

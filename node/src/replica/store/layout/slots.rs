@@ -365,12 +365,8 @@ impl Drop for Open<'_> {
         let version = entry.version();
         self.cell.insert(self.digest_key, self.hash, version);
         if !entry.is_visible() && self.before.is_none_or(|(before, live)| live || before != version) {
-            self.tombstone_queue.push(
-                self.slot,
-                self.hash,
-                version,
-                self.before.is_some_and(|(_, live)| live),
-            );
+            let was_live = self.before.is_some_and(|(_, live)| live);
+            self.tombstone_queue.push(self.slot, self.hash, version, was_live);
         }
         if let Some(on_disk) = self.on_disk.remove(self.hash) {
             self.cell.remove(self.digest_key, on_disk.hash, on_disk.version);

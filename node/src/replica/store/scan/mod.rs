@@ -23,7 +23,7 @@ use crate::cluster::slot::SLOTS;
 /// Number of cursor bits for the position within the slot, taken from the top of the key hash. Kept small
 /// because many clients store cursors as floats, which are exact only below 2^53.
 const HASH_BITS: u32 = u64::BITS - OMITTED_BITS;
-/// Maximum number of slots examined in one call of [`Store::scan`].
+/// Maximum number of slots examined in one call of [`Scanner::scan`].
 const SLOTS_LIMIT: usize = 1024;
 /// The fewest records to ask a slot for, because they may be tombstones or belong to other databases.
 const PART_RECORDS_MIN: usize = 10;

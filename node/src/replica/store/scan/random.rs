@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 
-use super::Scanner;
-use super::{CURSORS_END, KeySelection};
+use super::{CURSORS_END, KeySelection, Scanner};
 use crate::base::database::database_of;
 use crate::replica::store::SHARDS;
 use crate::replica::store::layout::record::Record;

@@ -130,17 +130,16 @@ impl Comparisons<'_> {
 
     /// Returns the round for which a comparison that begins now counts, if any.
     pub(crate) fn begin_comparison(&self, now: Instant) -> Option<Round> {
-        let filter = self.filter;
-        let mut rounds = filter.rounds.lock();
-        if self.store.is_eviction_enabled() && filter.generations.get().is_none() {
+        let mut rounds = self.filter.rounds.lock();
+        if self.store.is_eviction_enabled() && self.filter.generations.get().is_none() {
             let bytes = self.store.memory.limit.bytes.unwrap_or(ASSUMED_LIMIT_BYTES) / LIMIT_SHARE;
-            filter.generations.get_or_init(|| Generations::new(bytes));
+            self.filter.generations.get_or_init(|| Generations::new(bytes));
             // Earlier comparisons have recorded nothing.
             rounds.restart();
-            filter.is_complete.store(false, SeqCst);
+            self.filter.is_complete.store(false, SeqCst);
         }
         if rounds.poll_restarted() {
-            filter.generations.get().into_iter().for_each(Generations::clear);
+            self.filter.generations.get().into_iter().for_each(Generations::clear);
         }
         rounds.wanted(self.need_for_round(), now)
     }
@@ -154,12 +153,11 @@ impl Comparisons<'_> {
 
     /// Records that a comparison has covered all slots that this node shares with an owner.
     pub(crate) fn end_comparison(&self, owner: ActorId, round: Option<Round>, now: Instant) {
-        let filter = self.filter;
-        filter.update(|rounds| {
+        self.filter.update(|rounds| {
             rounds.handle_compared(owner, round, now);
             if rounds.poll_finished(now) {
-                filter.generations.get().into_iter().for_each(Generations::forget_older);
-                filter.was_used.store(false, Relaxed);
+                self.filter.generations.get().into_iter().for_each(Generations::forget_older);
+                self.filter.was_used.store(false, Relaxed);
             }
         });
     }

@@ -129,8 +129,7 @@ pub(crate) struct MoveProtection<'a> {
 impl MoveProtection<'_> {
     /// Sets whether any node is copying slots, and which ones this node has gained. `clock` is the local time.
     pub(crate) fn follow_move(&self, is_moving: bool, gained: &SlotSet, clock: Hlc) {
-        let moves = self.moves;
-        let mut parking = moves.parking.lock();
+        let mut parking = self.moves.parking.lock();
         if is_moving && self.store.has_evicted_keys() {
             parking.protected_until = later(clock, MOVE_GRACE);
         }
@@ -138,10 +137,10 @@ impl MoveProtection<'_> {
             self.store.is_eviction_enabled() && (is_moving || clock < parking.protected_until);
         parking.gained = is_protecting.then(|| gained.clone());
         // A node that has just started has no time yet.
-        let has_begun = moves.clock().millis() > 0;
+        let has_begun = self.moves.clock().millis() > 0;
         let age_limit_ms = if has_begun { PROTECTION_LIMIT.as_millis() as u64 } else { IN_USE_MS };
-        moves.in_use_since_ms.fetch_max(clock.millis().saturating_sub(age_limit_ms), Relaxed);
-        moves.clock.store(if is_protecting { clock.bits() } else { 0 }, Relaxed);
+        self.moves.in_use_since_ms.fetch_max(clock.millis().saturating_sub(age_limit_ms), Relaxed);
+        self.moves.clock.store(if is_protecting { clock.bits() } else { 0 }, Relaxed);
     }
 
     /// Keeps the protection from outlasting the move that was last followed.
@@ -221,20 +220,19 @@ impl MoveProtection<'_> {
         brought: Delivery,
         now_ms: u64,
     ) {
-        let moves = self.moves;
         let position = position_of(at);
-        if !moves.has_parked.load(Relaxed) || copy.is_delta() {
+        if !self.moves.has_parked.load(Relaxed) || copy.is_delta() {
             return;
         }
         let (Delivery::BySync(sender) | Delivery::ByReplication(sender)) = brought else {
-            return moves.distrust_deltas(position);
+            return self.moves.distrust_deltas(position);
         };
         let is_absent = shard.slot(at.slot % SLOTS_PER_SHARD).find(at.hash, at.key).is_none();
         if !is_absent || !self.store.progress.covers_copy(sender.actor, position.slot, sender.read) {
-            return moves.distrust_deltas(position);
+            return self.moves.distrust_deltas(position);
         }
 
-        let mut parking = moves.parking.lock();
+        let mut parking = self.moves.parking.lock();
         let Some(parked) = parking.keys.get_mut(&position) else { return };
         // A removal leaves no trace of its writer, and must not count as confirmed with the sender's writes.
         let hides_writer = |completed: &Entry| {
@@ -324,11 +322,10 @@ impl MoveProtection<'_> {
 
     /// Ends the parking of the keys that were stored in another way, or that have waited too long.
     pub(crate) fn review_parked(&self, clock: Hlc, now_ms: u64) {
-        let moves = self.moves;
         for at in self.parked_keys() {
             let slot = usize::from(at.slot);
             let mut shard = self.store.shard(slot);
-            let mut parking = moves.parking.lock();
+            let mut parking = self.moves.parking.lock();
             let Some(parked) = parking.keys.get(&at) else { continue };
             let may_wait = parking.is_gained(at.slot) && clock < later(parked.since, PROTECTION_LIMIT)
                 || !self.store.slots.held.contains(slot) && clock < later(parked.since, MOVE_GRACE);
@@ -350,8 +347,8 @@ impl MoveProtection<'_> {
             }
         }
         self.review_restored();
-        let parking = moves.parking.lock();
-        moves.has_parked.store(!parking.keys.is_empty(), Relaxed);
+        let parking = self.moves.parking.lock();
+        self.moves.has_parked.store(!parking.keys.is_empty(), Relaxed);
     }
 }
 

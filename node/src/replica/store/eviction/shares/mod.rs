@@ -141,11 +141,8 @@ impl NamespaceLimits<'_> {
                 break;
             };
             let mut shard = self.store.lock(slot / SLOTS_PER_SHARD);
-            has_evicted |= self.store.evictor().evict_from(
-                &mut shard,
-                Candidate { rank, slot, hash },
-                is_unacknowledged,
-            );
+            let candidate = Candidate { rank, slot, hash };
+            has_evicted |= self.store.evictor().evict_from(&mut shard, candidate, is_unacknowledged);
         }
         has_evicted
     }

@@ -79,7 +79,7 @@ struct RemovalPermit {
 enum Retention {
     /// A later collection examines the record again.
     Retry,
-    /// The record is set aside until [`Store::review_kept`].
+    /// The record is set aside until [`TombstoneCollector::review_kept`].
     Keep,
 }
 
@@ -159,11 +159,8 @@ impl TombstoneCollector<'_> {
                     && let Some(queued) = shard.tombstone_queue.pop_covered(rule.until)
                 {
                     if popped.is_multiple_of(PREFETCH_LIMIT) {
-                        self.store.prefetch_victims(
-                            index,
-                            &shard,
-                            shard.tombstone_queue.places().take(PREFETCH_LIMIT),
-                        );
+                        let next = shard.tombstone_queue.places().take(PREFETCH_LIMIT);
+                        self.store.prefetch_victims(index, &shard, next);
                     }
                     popped += 1;
                     let slot = index * SLOTS_PER_SHARD + usize::from(queued.slot);
@@ -419,13 +416,8 @@ impl TombstoneCollector<'_> {
                 if is_queued || self.store.evictor().is_unevictable(record.key(), queued.hash) {
                     spared = Some(queued);
                 } else {
-                    has_gone = self.store.remove_record_if(
-                        &mut shard,
-                        slot,
-                        queued.hash,
-                        LossCause::Memory(false),
-                        is_it,
-                    );
+                    let cause = LossCause::Memory(false);
+                    has_gone = self.store.remove_record_if(&mut shard, slot, queued.hash, cause, is_it);
                 }
             }
             spared.into_iter().for_each(|queued| shard.tombstone_queue.put_back(queued));
