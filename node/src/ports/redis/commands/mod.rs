@@ -19,7 +19,6 @@ pub(crate) mod loading;
 mod multi_pop;
 pub(crate) mod pubsub;
 mod random_elements;
-mod reply_fields;
 pub(crate) mod role;
 #[cfg(feature = "scripts")]
 pub(crate) mod scripts;

@@ -146,6 +146,11 @@ impl<'a> Reply<'a> {
         self.integer(i64::try_from(value).unwrap_or(i64::MAX));
     }
 
+    /// Writes an integer, saturating at `i64::MAX`.
+    pub(crate) fn unsigned(&mut self, value: u64) {
+        self.integer(i64::try_from(value).unwrap_or(i64::MAX));
+    }
+
     pub(crate) fn double(&mut self, value: f64) {
         let digits = format_f64(value);
         match self.protocol {
@@ -231,6 +236,19 @@ impl<'a> Reply<'a> {
         match self.protocol {
             Protocol::Resp2 => self.items(b'*', len.saturating_mul(2)),
             Protocol::Resp3 => self.items(b'%', len),
+        }
+    }
+
+    /// Writes the name of a map's field. Its value must follow.
+    pub(crate) fn field(&mut self, name: &str) -> &mut Self {
+        self.bulk(name);
+        self
+    }
+
+    /// Writes fields whose values are bulk strings.
+    pub(crate) fn text_fields<'n>(&mut self, fields: impl IntoIterator<Item = (&'n str, impl AsRef<[u8]>)>) {
+        for (name, value) in fields {
+            self.field(name).bulk(value);
         }
     }
 
