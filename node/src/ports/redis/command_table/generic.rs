@@ -8,6 +8,7 @@ use super::cost;
 use crate::ports::redis::command::category::{DANGEROUS, KEYSPACE, LIST, SET, SORTED_SET};
 use crate::ports::redis::command::flag::{DENYOOM, FAST, MOVABLE_KEYS, MOVES_VALUE, READONLY, WRITE};
 use crate::ports::redis::command::{Command, KeyUse, Keys, SourceUse, StrongUse, TargetDatabase};
+use crate::ports::redis::commands::expiry_options::TimeUnit;
 use crate::ports::redis::commands::generic::sort::options::{destination_position, pattern_option};
 use crate::ports::redis::commands::generic::{
     copy, del, exists, expire, key_type, object, randomkey, rename, scan, sort,
@@ -57,10 +58,12 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(exists::exists),
     expiring("expire")
         .doc("generic", "1.0.0", cost::CONSTANT, "Makes a key expire after a number of seconds.")
-        .run(expire::expire),
+        .run(|session, args, reply| expire::set_expiry(session, args, reply, TimeUnit::SECONDS, "expire")),
     expiring("expireat")
         .doc("generic", "1.2.0", cost::CONSTANT, "Makes a key expire at a Unix time in seconds.")
-        .run(expire::expireat),
+        .run(|session, args, reply| {
+            expire::set_expiry(session, args, reply, TimeUnit::UNIX_SECONDS, "expireat")
+        }),
     one_key("expiretime", 2, READONLY | FAST, KEYSPACE)
         .doc("generic", "7.0.0", cost::CONSTANT, "Returns when a key expires, in Unix seconds.")
         .run(expire::expiretime),
@@ -86,10 +89,14 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(expire::persist),
     expiring("pexpire")
         .doc("generic", "2.6.0", cost::CONSTANT, "Makes a key expire after a number of milliseconds.")
-        .run(expire::pexpire),
+        .run(|session, args, reply| {
+            expire::set_expiry(session, args, reply, TimeUnit::MILLISECONDS, "pexpire")
+        }),
     expiring("pexpireat")
         .doc("generic", "2.6.0", cost::CONSTANT, "Makes a key expire at a Unix time in milliseconds.")
-        .run(expire::pexpireat),
+        .run(|session, args, reply| {
+            expire::set_expiry(session, args, reply, TimeUnit::UNIX_MILLISECONDS, "pexpireat")
+        }),
     one_key("pexpiretime", 2, READONLY | FAST, KEYSPACE)
         .doc("generic", "7.0.0", cost::CONSTANT, "Returns when a key expires, in Unix milliseconds.")
         .run(expire::pexpiretime),

@@ -5,7 +5,7 @@ use super::cost;
 use crate::ports::redis::command::category::GEO;
 use crate::ports::redis::command::flag::{DENYOOM, MOVABLE_KEYS, READONLY, WRITE};
 use crate::ports::redis::command::{Command, Keys};
-use crate::ports::redis::commands::geo::query::destination_position;
+use crate::ports::redis::commands::geo::query::{Form, destination_position};
 use crate::ports::redis::commands::geo::{members, search};
 
 const GROUP: &str = "geo";
@@ -38,10 +38,10 @@ pub(super) static COMMANDS: &[Command] = &[
         .reads_before(|_, _| 1)
         .key_use(writes_later_keys)
         .event(|_, _| "georadiusstore")
-        .run(search::georadius),
+        .run(|session, args, reply| search::search(session, args, reply, Form::RADIUS)),
     one_key("georadius_ro", -6, READONLY, GEO)
         .doc(GROUP, "3.2.10", SEARCH, "Lists the members in a circle around a point.")
-        .run(search::georadius_ro),
+        .run(|session, args, reply| search::search(session, args, reply, Form::RADIUS_RO)),
     Command::new("georadiusbymember", -5, WRITE | DENYOOM | MOVABLE_KEYS, GEO)
         .doc(GROUP, "3.2.0", SEARCH, "Lists or stores the members in a circle around a member.")
         .keys(Keys::ONE)
@@ -50,16 +50,16 @@ pub(super) static COMMANDS: &[Command] = &[
         .reads_before(|_, _| 1)
         .key_use(writes_later_keys)
         .event(|_, _| "georadiusstore")
-        .run(search::georadiusbymember),
+        .run(|session, args, reply| search::search(session, args, reply, Form::BY_MEMBER)),
     one_key("georadiusbymember_ro", -5, READONLY, GEO)
         .doc(GROUP, "3.2.10", SEARCH, "Lists the members in a circle around a member.")
-        .run(search::georadiusbymember_ro),
+        .run(|session, args, reply| search::search(session, args, reply, Form::BY_MEMBER_RO)),
     one_key("geosearch", -7, READONLY, GEO)
         .doc(GROUP, "6.2.0", SEARCH, "Lists the members in a circle or a box around a point or a member.")
-        .run(search::geosearch),
+        .run(|session, args, reply| search::search(session, args, reply, Form::Search)),
     Command::new("geosearchstore", -8, WRITE | DENYOOM, GEO)
         .doc(GROUP, "6.2.0", SEARCH, "Writes the result of GEOSEARCH to a key.")
         .keys(Keys::TWO)
         .stores_result()
-        .run(search::geosearchstore),
+        .run(|session, args, reply| search::search(session, args, reply, Form::SearchStore)),
 ];

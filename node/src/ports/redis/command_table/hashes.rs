@@ -5,6 +5,8 @@ use super::cost;
 use crate::ports::redis::command::Command;
 use crate::ports::redis::command::category::HASH;
 use crate::ports::redis::command::flag::{DENYOOM, FAST, READONLY, WRITE};
+use crate::ports::redis::commands::expiry_options::TimeUnit;
+use crate::ports::redis::commands::hashes::get::Parts;
 use crate::ports::redis::commands::hashes::{expire, extended, get, incr, random, scan, set};
 use crate::ports::redis::commands::short_requests::{picks_few, scans_few};
 use crate::ports::redis::commands::strings::set_options::{Options, Verb};
@@ -27,10 +29,12 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(get::hexists),
     expiring("hexpire")
         .doc("hash", "7.4.0", cost::ELEMENTS, "Makes hash fields expire after a number of seconds.")
-        .run(expire::hexpire),
+        .run(|session, args, reply| expire::expire(session, args, reply, TimeUnit::SECONDS, "hexpire")),
     expiring("hexpireat")
         .doc("hash", "7.4.0", cost::ELEMENTS, "Makes hash fields expire at a Unix time in seconds.")
-        .run(expire::hexpireat),
+        .run(|session, args, reply| {
+            expire::expire(session, args, reply, TimeUnit::UNIX_SECONDS, "hexpireat")
+        }),
     one_key("hexpiretime", -5, READONLY | FAST, HASH)
         .doc("hash", "7.4.0", cost::ELEMENTS, "Returns when hash fields expire, in Unix seconds.")
         .run(expire::hexpiretime),
@@ -40,7 +44,7 @@ pub(super) static COMMANDS: &[Command] = &[
     one_key("hgetall", 2, READONLY, HASH)
         .doc("hash", "2.0.0", cost::COLLECTION, "Reads every field of a hash with its value.")
         .tips(&[UNORDERED])
-        .run(get::hgetall),
+        .run(|session, args, reply| get::all(session, args, reply, Parts::Both)),
     one_key("hgetdel", -5, WRITE | FAST, HASH)
         .doc("hash", "8.0.0", cost::ELEMENTS, "Reads hash fields and deletes them.")
         .asks_owners()
@@ -78,7 +82,7 @@ pub(super) static COMMANDS: &[Command] = &[
     one_key("hkeys", 2, READONLY, HASH)
         .doc("hash", "2.0.0", cost::COLLECTION, "Lists the field names of a hash.")
         .tips(&[UNORDERED])
-        .run(get::hkeys),
+        .run(|session, args, reply| get::all(session, args, reply, Parts::Names)),
     one_key("hlen", 2, READONLY | FAST, HASH)
         .doc("hash", "2.0.0", cost::CONSTANT, "Counts the fields of a hash.")
         .reads_metadata()
@@ -96,10 +100,12 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(expire::hpersist),
     expiring("hpexpire")
         .doc("hash", "7.4.0", cost::ELEMENTS, "Makes hash fields expire after a number of milliseconds.")
-        .run(expire::hpexpire),
+        .run(|session, args, reply| expire::expire(session, args, reply, TimeUnit::MILLISECONDS, "hpexpire")),
     expiring("hpexpireat")
         .doc("hash", "7.4.0", cost::ELEMENTS, "Makes hash fields expire at a Unix time in milliseconds.")
-        .run(expire::hpexpireat),
+        .run(|session, args, reply| {
+            expire::expire(session, args, reply, TimeUnit::UNIX_MILLISECONDS, "hpexpireat")
+        }),
     one_key("hpexpiretime", -5, READONLY | FAST, HASH)
         .doc("hash", "7.4.0", cost::ELEMENTS, "Returns when hash fields expire, in Unix milliseconds.")
         .run(expire::hpexpiretime),
@@ -142,5 +148,5 @@ pub(super) static COMMANDS: &[Command] = &[
     one_key("hvals", 2, READONLY, HASH)
         .doc("hash", "2.0.0", cost::COLLECTION, "Lists the values of a hash.")
         .tips(&[UNORDERED])
-        .run(get::hvals),
+        .run(|session, args, reply| get::all(session, args, reply, Parts::Values)),
 ];

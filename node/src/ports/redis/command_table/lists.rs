@@ -10,6 +10,7 @@ use crate::ports::redis::command::flag::{
     BLOCKING, DENYOOM, FAST, MOVABLE_KEYS, MOVES_ELEMENT, READONLY, WRITE,
 };
 use crate::ports::redis::command::{Command, KeyUse, Keys, Repeatable, counted_keys};
+use crate::ports::redis::commands::lists::push::IfMissing;
 use crate::ports::redis::commands::lists::{edit, moves, pop, position, push, read};
 use crate::ports::redis::protocol::Args;
 use crate::replica::waiters::Interest;
@@ -73,7 +74,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .always_routed()
         .event(|_, _| "lpop")
         .waits_to(|_| Some(Interest::TakeHead))
-        .run(pop::blpop),
+        .run(|session, args, reply| pop::pop_first(&session.engine, args, reply, End::Head)),
     Command::new("brpop", -3, WRITE | BLOCKING, LIST)
         .doc(
             GROUP,
@@ -87,7 +88,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .always_routed()
         .event(|_, _| "rpop")
         .waits_to(|_| Some(Interest::TakeTail))
-        .run(pop::brpop),
+        .run(|session, args, reply| pop::pop_first(&session.engine, args, reply, End::Tail)),
     moving("brpoplpush", 4, BLOCKING)
         .doc(GROUP, "2.2.0", cost::CONSTANT, "Waits until a list has an element, then acts like RPOPLPUSH.")
         .event(|_, at| ["rpop", "lpush"][at.min(1)])
@@ -125,18 +126,18 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc(GROUP, "1.0.0", AT_END, "Takes elements from the head of a list.")
         .returns_content()
         .repeatable(Repeatable::Pop(End::Head))
-        .run(pop::lpop),
+        .run(|session, args, reply| pop::pop(&session.engine, args, reply, End::Head, "lpop")),
     one_key("lpos", -3, READONLY, LIST)
         .doc(GROUP, "6.0.6", cost::COLLECTION, "Finds the indexes at which a list has a value.")
         .run(position::lpos),
     editing("lpush", -3, DENYOOM | FAST)
         .doc(GROUP, "1.0.0", AT_END, "Adds elements at the head of a list.")
         .repeatable(Repeatable::Push(End::Head))
-        .run(push::lpush),
+        .run(|session, args, reply| push::push(session, args, reply, End::Head, IfMissing::Create)),
     editing("lpushx", -3, DENYOOM | FAST)
         .doc(GROUP, "2.2.0", AT_END, "Adds elements at the head of a list, unless the key is missing.")
         .event(|_, _| "lpush")
-        .run(push::lpushx),
+        .run(|session, args, reply| push::push(session, args, reply, End::Head, IfMissing::Skip)),
     one_key("lrange", 4, READONLY, LIST)
         .doc(GROUP, "1.0.0", RANGE, "Reads the list elements between two indexes.")
         .run(read::lrange),
@@ -164,7 +165,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc(GROUP, "1.0.0", AT_END, "Takes elements from the tail of a list.")
         .returns_content()
         .repeatable(Repeatable::Pop(End::Tail))
-        .run(pop::rpop),
+        .run(|session, args, reply| pop::pop(&session.engine, args, reply, End::Tail, "rpop")),
     moving("rpoplpush", 3, 0)
         .doc(
             GROUP,
@@ -177,9 +178,9 @@ pub(super) static COMMANDS: &[Command] = &[
     editing("rpush", -3, DENYOOM | FAST)
         .doc(GROUP, "1.0.0", AT_END, "Adds elements at the tail of a list.")
         .repeatable(Repeatable::Push(End::Tail))
-        .run(push::rpush),
+        .run(|session, args, reply| push::push(session, args, reply, End::Tail, IfMissing::Create)),
     editing("rpushx", -3, DENYOOM | FAST)
         .doc(GROUP, "2.2.0", AT_END, "Adds elements at the tail of a list, unless the key is missing.")
         .event(|_, _| "rpush")
-        .run(push::rpushx),
+        .run(|session, args, reply| push::push(session, args, reply, End::Tail, IfMissing::Skip)),
 ];

@@ -5,6 +5,7 @@ use super::cost;
 use crate::ports::redis::command::category::SET;
 use crate::ports::redis::command::flag::{DENYOOM, FAST, MOVABLE_KEYS, READONLY, WRITE};
 use crate::ports::redis::command::{Command, KeyUse, Keys};
+use crate::ports::redis::commands::sets::union_inter_diff::Operation;
 use crate::ports::redis::commands::sets::{add, members, pop, random, scan, union_inter_diff};
 use crate::ports::redis::commands::short_requests::{
     counts_few, intersects_few, picks_few, replaces_few, scans_few, subtracts_from_few,
@@ -25,19 +26,19 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ALL)
         .tips(&[UNORDERED])
         .short_if(|engine, args| subtracts_from_few(engine, args.without(1)))
-        .run(union_inter_diff::sdiff),
+        .run(|session, args, reply| union_inter_diff::answer(session, args, reply, Operation::Difference)),
     Command::new("sdiffstore", -3, WRITE | DENYOOM, SET)
         .doc(GROUP, "1.0.0", cost::DIFFERENCE, "Writes the result of SDIFF to a key.")
         .keys(Keys::ALL)
         .stores_result()
         .short_if(|engine, args| replaces_few(engine, args) && subtracts_from_few(engine, args.without(2)))
-        .run(union_inter_diff::sdiffstore),
+        .run(|session, args, reply| union_inter_diff::store(session, args, reply, Operation::Difference)),
     Command::new("sinter", -2, READONLY, SET)
         .doc(GROUP, "1.0.0", cost::INTERSECTION, "Lists the members that all the sets share.")
         .keys(Keys::ALL)
         .tips(&[UNORDERED])
         .short_if(|engine, args| intersects_few(engine, args.without(1)))
-        .run(union_inter_diff::sinter),
+        .run(|session, args, reply| union_inter_diff::answer(session, args, reply, Operation::Intersection)),
     Command::new("sintercard", -3, READONLY | MOVABLE_KEYS, SET)
         .doc(GROUP, "7.0.0", cost::INTERSECTION, "Counts the members that all the sets share.")
         .short_if(counts_few)
@@ -47,7 +48,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ALL)
         .stores_result()
         .short_if(|engine, args| replaces_few(engine, args) && intersects_few(engine, args.without(2)))
-        .run(union_inter_diff::sinterstore),
+        .run(|session, args, reply| union_inter_diff::store(session, args, reply, Operation::Intersection)),
     one_key("sismember", 3, READONLY | FAST, SET)
         .doc(GROUP, "1.0.0", cost::ELEMENT, "Checks whether a set has a member.")
         .reads_metadata()
@@ -95,10 +96,10 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc(GROUP, "1.0.0", cost::UNION, "Lists the members that are in any of the sets.")
         .keys(Keys::ALL)
         .tips(&[UNORDERED])
-        .run(union_inter_diff::sunion),
+        .run(|session, args, reply| union_inter_diff::answer(session, args, reply, Operation::Union)),
     Command::new("sunionstore", -3, WRITE | DENYOOM, SET)
         .doc(GROUP, "1.0.0", cost::UNION, "Writes the result of SUNION to a key.")
         .keys(Keys::ALL)
         .stores_result()
-        .run(union_inter_diff::sunionstore),
+        .run(|session, args, reply| union_inter_diff::store(session, args, reply, Operation::Union)),
 ];

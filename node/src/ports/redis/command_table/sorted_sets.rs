@@ -5,10 +5,12 @@ use super::cost;
 use crate::ports::redis::command::category::SORTED_SET;
 use crate::ports::redis::command::flag::{BLOCKING, DENYOOM, FAST, MOVABLE_KEYS, READONLY, WRITE};
 use crate::ports::redis::command::{Command, KeyUse, Keys, counted_keys};
+use crate::ports::redis::commands::sets::union_inter_diff::Operation;
 use crate::ports::redis::commands::short_requests::{
     counted_inputs, counts_few, intersects_few, picks_few, replaces_few, scans_few, subtracts_from_few,
 };
 use crate::ports::redis::commands::sorted_sets::bounds::By;
+use crate::ports::redis::commands::sorted_sets::pop::End;
 use crate::ports::redis::commands::sorted_sets::range::Form;
 use crate::ports::redis::commands::sorted_sets::{
     add, pop, random, range, rank, remove, scan, score, union_inter_diff,
@@ -42,7 +44,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .returns_content()
         .always_routed()
         .event(|_, _| "zpopmax")
-        .run(pop::bzpopmax),
+        .run(|session, args, reply| pop::pop_first(session, args, reply, End::Highest)),
     Command::new("bzpopmin", -3, WRITE | BLOCKING | FAST, SORTED_SET)
         .doc(
             GROUP,
@@ -54,7 +56,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .returns_content()
         .always_routed()
         .event(|_, _| "zpopmin")
-        .run(pop::bzpopmin),
+        .run(|session, args, reply| pop::pop_first(session, args, reply, End::Lowest)),
     one_key("zadd", -4, WRITE | DENYOOM | FAST, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::ELEMENTS, "Sets the scores of members and returns how many are new.")
         .key_use(|args, _| KeyUse::written(has_option(args, 2, &["incr"])))
@@ -67,11 +69,13 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(score::zcard),
     one_key("zcount", 4, READONLY | FAST, SORTED_SET)
         .doc(GROUP, "2.0.0", cost::RANK, "Counts the members between two scores.")
-        .run(range::zcount),
+        .run(|session, args, reply| range::count(session, args, reply, By::Score)),
     Command::new("zdiff", -3, READONLY | MOVABLE_KEYS, SORTED_SET)
         .doc(GROUP, "6.2.0", cost::DIFFERENCE, "Lists the members of the first sorted set that no other has.")
         .short_if(|engine, args| subtracts_from_few(engine, counted_inputs(args, 1)))
-        .run(union_inter_diff::zdiff),
+        .run(|session, args, reply| {
+            union_inter_diff::answer(session, args, reply, Operation::Difference, "zdiff")
+        }),
     Command::new("zdiffstore", -4, WRITE | DENYOOM | MOVABLE_KEYS, SORTED_SET)
         .doc(GROUP, "6.2.0", cost::DIFFERENCE, "Writes the result of ZDIFF to a key.")
         .keys(Keys::ONE)
@@ -79,7 +83,9 @@ pub(super) static COMMANDS: &[Command] = &[
         .short_if(|engine, args| {
             replaces_few(engine, args) && subtracts_from_few(engine, counted_inputs(args, 2))
         })
-        .run(union_inter_diff::zdiffstore),
+        .run(|session, args, reply| {
+            union_inter_diff::store(session, args, reply, Operation::Difference, "zdiffstore")
+        }),
     one_key("zincrby", 4, WRITE | DENYOOM | FAST, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::ELEMENT, "Adds to a member's score. Concurrent additions are summed.")
         .returns_content()
@@ -89,7 +95,9 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("zinter", -3, READONLY | MOVABLE_KEYS, SORTED_SET)
         .doc(GROUP, "6.2.0", cost::INTERSECTION, "Lists the members that all the sorted sets share.")
         .short_if(|engine, args| intersects_few(engine, counted_inputs(args, 1)))
-        .run(union_inter_diff::zinter),
+        .run(|session, args, reply| {
+            union_inter_diff::answer(session, args, reply, Operation::Intersection, "zinter")
+        }),
     Command::new("zintercard", -3, READONLY | MOVABLE_KEYS, SORTED_SET)
         .doc(GROUP, "7.0.0", cost::INTERSECTION, "Counts the members that all the sorted sets share.")
         .short_if(counts_few)
@@ -101,10 +109,12 @@ pub(super) static COMMANDS: &[Command] = &[
         .short_if(|engine, args| {
             replaces_few(engine, args) && intersects_few(engine, counted_inputs(args, 2))
         })
-        .run(union_inter_diff::zinterstore),
+        .run(|session, args, reply| {
+            union_inter_diff::store(session, args, reply, Operation::Intersection, "zinterstore")
+        }),
     one_key("zlexcount", 4, READONLY | FAST, SORTED_SET)
         .doc(GROUP, "2.8.9", cost::RANK, "Counts the members between two names.")
-        .run(range::zlexcount),
+        .run(|session, args, reply| range::count(session, args, reply, By::Name)),
     Command::new("zmpop", -4, WRITE | MOVABLE_KEYS, SORTED_SET)
         .doc(GROUP, "7.0.0", POP_FIRST, "Takes members from one end of the first sorted set that exists.")
         .returns_content()
@@ -119,12 +129,12 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc(GROUP, "5.0.0", cost::REMOVE_RANGE, "Takes out the highest-scored members and returns them.")
         .returns_content()
         .decides()
-        .run(pop::zpopmax),
+        .run(|session, args, reply| pop::pop(session, args, reply, End::Highest)),
     one_key("zpopmin", -2, WRITE | FAST, SORTED_SET)
         .doc(GROUP, "5.0.0", cost::REMOVE_RANGE, "Takes out the lowest-scored members and returns them.")
         .returns_content()
         .decides()
-        .run(pop::zpopmin),
+        .run(|session, args, reply| pop::pop(session, args, reply, End::Lowest)),
     one_key("zrandmember", -2, READONLY, SORTED_SET)
         .doc(GROUP, "6.2.0", cost::RANDOM, "Picks members of a sorted set at random.")
         .tips(&[UNSTABLE])
@@ -133,15 +143,15 @@ pub(super) static COMMANDS: &[Command] = &[
     one_key("zrange", -4, READONLY, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::RANGE, "Lists the members between two ranks, scores or names.")
         .short_if(|engine, args| Form::RANGE.visits_few(engine, args))
-        .run(range::zrange),
+        .run(|session, args, reply| range::answer(session, args, reply, Form::RANGE)),
     one_key("zrangebylex", -4, READONLY, SORTED_SET)
         .doc(GROUP, "2.8.9", cost::NAME_RANGE, "Lists the members between two names, ascending.")
         .short_if(|engine, args| Form::BY_NAME.visits_few(engine, args))
-        .run(range::zrangebylex),
+        .run(|session, args, reply| range::answer(session, args, reply, Form::BY_NAME)),
     one_key("zrangebyscore", -4, READONLY, SORTED_SET)
         .doc(GROUP, "1.0.5", cost::RANGE, "Lists the members between two scores, ascending.")
         .short_if(|engine, args| Form::BY_SCORE.visits_few(engine, args))
-        .run(range::zrangebyscore),
+        .run(|session, args, reply| range::answer(session, args, reply, Form::BY_SCORE)),
     Command::new("zrangestore", -5, WRITE | DENYOOM, SORTED_SET)
         .doc(GROUP, "6.2.0", cost::STORE_RANGE, "Writes the result of ZRANGE to a key.")
         .keys(Keys { first: 1, last: 2, step: 1 })
@@ -157,27 +167,27 @@ pub(super) static COMMANDS: &[Command] = &[
     one_key("zremrangebylex", 4, WRITE, SORTED_SET)
         .doc(GROUP, "2.8.9", cost::REMOVE_RANGE, "Removes the members between two names.")
         .short_if(|engine, args| remove::removes_few(engine, args, By::Name))
-        .run(remove::zremrangebylex),
+        .run(|session, args, reply| remove::remove_by(session, args, reply, By::Name)),
     one_key("zremrangebyrank", 4, WRITE, SORTED_SET)
         .doc(GROUP, "2.0.0", cost::REMOVE_RANGE, "Removes the members between two ranks.")
         .short_if(|engine, args| remove::removes_few(engine, args, By::Rank))
-        .run(remove::zremrangebyrank),
+        .run(|session, args, reply| remove::remove_by(session, args, reply, By::Rank)),
     one_key("zremrangebyscore", 4, WRITE, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::REMOVE_RANGE, "Removes the members between two scores.")
         .short_if(|engine, args| remove::removes_few(engine, args, By::Score))
-        .run(remove::zremrangebyscore),
+        .run(|session, args, reply| remove::remove_by(session, args, reply, By::Score)),
     one_key("zrevrange", -4, READONLY, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::RANGE, "Lists the members between two ranks, descending.")
         .short_if(|engine, args| Form::REVERSE.visits_few(engine, args))
-        .run(range::zrevrange),
+        .run(|session, args, reply| range::answer(session, args, reply, Form::REVERSE)),
     one_key("zrevrangebylex", -4, READONLY, SORTED_SET)
         .doc(GROUP, "2.8.9", cost::NAME_RANGE, "Lists the members between two names, descending.")
         .short_if(|engine, args| Form::REVERSE_BY_NAME.visits_few(engine, args))
-        .run(range::zrevrangebylex),
+        .run(|session, args, reply| range::answer(session, args, reply, Form::REVERSE_BY_NAME)),
     one_key("zrevrangebyscore", -4, READONLY, SORTED_SET)
         .doc(GROUP, "2.2.0", cost::RANGE, "Lists the members between two scores, descending.")
         .short_if(|engine, args| Form::REVERSE_BY_SCORE.visits_few(engine, args))
-        .run(range::zrevrangebyscore),
+        .run(|session, args, reply| range::answer(session, args, reply, Form::REVERSE_BY_SCORE)),
     one_key("zrevrank", -3, READONLY | FAST, SORTED_SET)
         .doc(GROUP, "2.0.0", cost::RANK, "Returns a member's position, counted from the highest score.")
         .run(rank::zrevrank),
@@ -191,12 +201,16 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(score::zscore),
     Command::new("zunion", -3, READONLY | MOVABLE_KEYS, SORTED_SET)
         .doc(GROUP, "6.2.0", cost::UNION, "Lists the members that are in any of the sorted sets.")
-        .run(union_inter_diff::zunion),
+        .run(|session, args, reply| {
+            union_inter_diff::answer(session, args, reply, Operation::Union, "zunion")
+        }),
     Command::new("zunionstore", -4, WRITE | DENYOOM | MOVABLE_KEYS, SORTED_SET)
         .doc(GROUP, "2.0.0", cost::UNION, "Writes the result of ZUNION to a key.")
         .keys(Keys::ONE)
         .stores_result()
-        .run(union_inter_diff::zunionstore),
+        .run(|session, args, reply| {
+            union_inter_diff::store(session, args, reply, Operation::Union, "zunionstore")
+        }),
 ];
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use crate::ports::redis::command::category::STREAM;
 use crate::ports::redis::command::flag::{BLOCKING, DENYOOM, FAST, MOVABLE_KEYS, READONLY, WRITE};
 use crate::ports::redis::command::{Command, KeyUse, Keys};
 use crate::ports::redis::commands::streams::groups::{self, claim, manage, pending};
+use crate::ports::redis::commands::streams::range::Order;
 use crate::ports::redis::commands::streams::{add, info, range, read, remove, set_id};
 use crate::replica::waiters::Interest;
 
@@ -72,7 +73,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(pending::xpending),
     one_key("xrange", -4, READONLY, STREAM)
         .doc(GROUP, "5.0.0", RANGE, "Lists the entries between two IDs, oldest first.")
-        .run(range::xrange),
+        .run(|session, args, reply| range::range(session, args, reply, Order::Ascending)),
     Command::new("xread", -4, READONLY | BLOCKING | MOVABLE_KEYS, STREAM)
         .doc(
             GROUP,
@@ -98,7 +99,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(groups::read::xreadgroup),
     one_key("xrevrange", -4, READONLY, STREAM)
         .doc(GROUP, "5.0.0", RANGE, "Lists the entries between two IDs, newest first.")
-        .run(range::xrevrange),
+        .run(|session, args, reply| range::range(session, args, reply, Order::Descending)),
     one_key("xsetid", -3, WRITE | DENYOOM | FAST, STREAM)
         .doc(GROUP, "5.0.0", cost::CONSTANT, "Sets the ID that the next entry of a stream must exceed.")
         .always_routed()

@@ -8,6 +8,7 @@ use crate::ports::redis::command::flag::{
     DENYOOM, FAST, KEYS_HAVE_VALUES, MOVABLE_KEYS, NO_MULTI, READONLY, WRITE,
 };
 use crate::ports::redis::command::{Command, KeyUse, Keys, SourceUse, StrongUse};
+use crate::ports::redis::commands::expiry_options::TimeUnit;
 use crate::ports::redis::commands::generic::del;
 use crate::ports::redis::commands::strings::set_options::Options;
 use crate::ports::redis::commands::strings::{fence, get, incr, lcs, range, set, throttle};
@@ -153,7 +154,9 @@ pub(super) static COMMANDS: &[Command] = &[
         .source_use(SourceUse::SetForMilliseconds)
         .sets_expiry(|_| true)
         .event(|_, _| "set")
-        .run(set::psetex),
+        .run(|session, args, reply| {
+            set::set_with_ttl(session, args, reply, TimeUnit::MILLISECONDS, "psetex")
+        }),
     one_key("rumour.fence", 3, READONLY | FAST | NO_MULTI, STRING)
         .doc(
             GROUP,
@@ -181,7 +184,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .source_use(SourceUse::SetForSeconds)
         .sets_expiry(|_| true)
         .event(|_, _| "set")
-        .run(set::setex),
+        .run(|session, args, reply| set::set_with_ttl(session, args, reply, TimeUnit::SECONDS, "setex")),
     one_key("setnx", 3, WRITE | DENYOOM | FAST, STRING)
         .doc(GROUP, "1.0.0", cost::VALUE, "Writes a string unless the key exists.")
         .if_absent(|_| true)

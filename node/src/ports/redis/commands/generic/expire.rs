@@ -6,23 +6,7 @@ use crate::ports::redis::commands::expiry_options::{ExpireCondition, TimeUnit};
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::session::Session;
 
-pub(crate) fn expire(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    set_expiry(session, args, reply, TimeUnit::SECONDS, "expire")
-}
-
-pub(crate) fn pexpire(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    set_expiry(session, args, reply, TimeUnit::MILLISECONDS, "pexpire")
-}
-
-pub(crate) fn expireat(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    set_expiry(session, args, reply, TimeUnit::UNIX_SECONDS, "expireat")
-}
-
-pub(crate) fn pexpireat(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    set_expiry(session, args, reply, TimeUnit::UNIX_MILLISECONDS, "pexpireat")
-}
-
-fn set_expiry(
+pub(crate) fn set_expiry(
     session: &Session,
     args: Args<'_>,
     reply: &mut Reply<'_>,

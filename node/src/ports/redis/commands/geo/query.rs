@@ -9,11 +9,18 @@ use crate::ports::redis::protocol::{Args, CommandError, CommandResult, parse_f64
 
 /// The syntax of a search command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Form {
+pub(crate) enum Form {
     Radius { may_store: bool },
     RadiusByMember { may_store: bool },
     Search,
     SearchStore,
+}
+
+impl Form {
+    pub(crate) const RADIUS: Self = Self::Radius { may_store: true };
+    pub(crate) const RADIUS_RO: Self = Self::Radius { may_store: false };
+    pub(crate) const BY_MEMBER: Self = Self::RadiusByMember { may_store: true };
+    pub(crate) const BY_MEMBER_RO: Self = Self::RadiusByMember { may_store: false };
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,38 +11,6 @@ use crate::ports::redis::commands::sorted_sets::members::{Scored, replace, score
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::session::Session;
 
-pub(crate) fn geosearch(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    search(session, args, reply, Form::Search)
-}
-
-pub(crate) fn geosearchstore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    search(session, args, reply, Form::SearchStore)
-}
-
-pub(crate) fn georadius(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    search(session, args, reply, Form::Radius { may_store: true })
-}
-
-pub(crate) fn georadius_ro(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    search(session, args, reply, Form::Radius { may_store: false })
-}
-
-pub(crate) fn georadiusbymember(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> CommandResult {
-    search(session, args, reply, Form::RadiusByMember { may_store: true })
-}
-
-pub(crate) fn georadiusbymember_ro(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> CommandResult {
-    search(session, args, reply, Form::RadiusByMember { may_store: false })
-}
-
 /// A member within the searched area.
 struct Match {
     name: OwnedName,
@@ -51,7 +19,12 @@ struct Match {
     distance: f64,
 }
 
-fn search(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>, form: Form) -> CommandResult {
+pub(crate) fn search(
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+    form: Form,
+) -> CommandResult {
     let source = args.at(if form == Form::SearchStore { 2 } else { 1 });
     let (query, mut matches) = session.engine.read(source, |view| {
         let fields = sorted(view)?;

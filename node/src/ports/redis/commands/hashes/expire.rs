@@ -63,7 +63,7 @@ fn change_each(
     Ok(())
 }
 
-fn expire(
+pub(crate) fn expire(
     session: &Session,
     args: Args<'_>,
     reply: &mut Reply<'_>,
@@ -99,22 +99,6 @@ pub(super) fn expire_field(key: &mut Writer<'_>, field: &[u8], at_ms: u64) -> Re
         key.map()?.put(field, total.unwrap_or_default(), Some(at_ms));
     }
     Ok(SET)
-}
-
-pub(crate) fn hexpire(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    expire(session, args, reply, TimeUnit::SECONDS, "hexpire")
-}
-
-pub(crate) fn hpexpire(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    expire(session, args, reply, TimeUnit::MILLISECONDS, "hpexpire")
-}
-
-pub(crate) fn hexpireat(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    expire(session, args, reply, TimeUnit::UNIX_SECONDS, "hexpireat")
-}
-
-pub(crate) fn hpexpireat(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    expire(session, args, reply, TimeUnit::UNIX_MILLISECONDS, "hpexpireat")
 }
 
 pub(crate) fn hpersist(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {

@@ -62,13 +62,13 @@ pub(crate) fn hstrlen(session: &mut Session, args: Args<'_>, reply: &mut Reply<'
 
 /// The parts of each field that a command returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Parts {
+pub(crate) enum Parts {
     Names,
     Values,
     Both,
 }
 
-fn all(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, parts: Parts) -> CommandResult {
+pub(crate) fn all(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, parts: Parts) -> CommandResult {
     session.engine.read(args.at(1), |view| {
         let now_ms = view.map_or(0, |view| view.now_ms());
         let found = fields(view)?;
@@ -90,16 +90,4 @@ fn all(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, parts: Parts) -
         }
         Ok(())
     })
-}
-
-pub(crate) fn hgetall(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    all(session, args, reply, Parts::Both)
-}
-
-pub(crate) fn hkeys(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    all(session, args, reply, Parts::Names)
-}
-
-pub(crate) fn hvals(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    all(session, args, reply, Parts::Values)
 }

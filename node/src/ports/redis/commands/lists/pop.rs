@@ -11,22 +11,6 @@ use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::session::Session;
 use crate::replica::waiters::Interest;
 
-pub(crate) fn lpop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    pop(&session.engine, args, reply, End::Head, "lpop")
-}
-
-pub(crate) fn rpop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    pop(&session.engine, args, reply, End::Tail, "rpop")
-}
-
-pub(crate) fn blpop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    pop_first(&session.engine, args, reply, End::Head)
-}
-
-pub(crate) fn brpop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    pop_first(&session.engine, args, reply, End::Tail)
-}
-
 pub(crate) fn lmpop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     pop_many(&session.engine, MultiPop::parse(args, 1, end)?, reply)
 }
@@ -41,7 +25,7 @@ pub(crate) fn blmpop_interest(args: Args<'_>) -> Option<Interest> {
     MultiPop::parse(args, 2, end).ok().map(|request| request.end.interest())
 }
 
-fn pop(
+pub(crate) fn pop(
     engine: &Engine,
     args: Args<'_>,
     reply: &mut Reply<'_>,
@@ -60,7 +44,7 @@ fn pop(
     Ok(())
 }
 
-fn pop_first(engine: &Engine, args: Args<'_>, reply: &mut Reply<'_>, end: End) -> CommandResult {
+pub(crate) fn pop_first(engine: &Engine, args: Args<'_>, reply: &mut Reply<'_>, end: End) -> CommandResult {
     let timeout_at = args.len() - 1;
     blocking_timeout(args.at(timeout_at))?;
     let pop = Pop { end, count: None, names_key: true };

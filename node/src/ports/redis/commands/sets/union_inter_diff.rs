@@ -72,7 +72,12 @@ fn filter_members(
     Ok(left)
 }
 
-fn answer(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, operation: Operation) -> CommandResult {
+pub(crate) fn answer(
+    session: &Session,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+    operation: Operation,
+) -> CommandResult {
     let keys: Vec<_> = args.from(1).collect();
     let names = operation.of(session, &keys)?;
     write_set(reply, names.len(), &names);
@@ -80,7 +85,7 @@ fn answer(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, operation: O
 }
 
 /// Overwrites the destination with the result, or deletes it if the result is empty.
-fn store(
+pub(crate) fn store(
     session: &mut Session,
     args: Args<'_>,
     reply: &mut Reply<'_>,
@@ -103,30 +108,6 @@ fn store(
     })?;
     reply.count(names.len());
     Ok(())
-}
-
-pub(crate) fn sunion(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    answer(session, args, reply, Operation::Union)
-}
-
-pub(crate) fn sinter(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    answer(session, args, reply, Operation::Intersection)
-}
-
-pub(crate) fn sdiff(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    answer(session, args, reply, Operation::Difference)
-}
-
-pub(crate) fn sunionstore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    store(session, args, reply, Operation::Union)
-}
-
-pub(crate) fn sinterstore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    store(session, args, reply, Operation::Intersection)
-}
-
-pub(crate) fn sdiffstore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    store(session, args, reply, Operation::Difference)
 }
 
 pub(crate) fn sintercard(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {

@@ -13,22 +13,6 @@ use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::session::Session;
 use crate::replica::waiters::Interest;
 
-pub(crate) fn zpopmin(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    pop(session, args, reply, End::Lowest)
-}
-
-pub(crate) fn zpopmax(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    pop(session, args, reply, End::Highest)
-}
-
-pub(crate) fn bzpopmin(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    pop_first(session, args, reply, End::Lowest)
-}
-
-pub(crate) fn bzpopmax(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    pop_first(session, args, reply, End::Highest)
-}
-
 pub(crate) fn zmpop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let request = MultiPop::parse(args, 1, End::parse)?;
     pop_members(session, request, Format::KeyAndMembers, reply)
@@ -44,7 +28,7 @@ pub(crate) fn bzmpop_interest(args: Args<'_>) -> Option<Interest> {
     MultiPop::parse(args, 2, End::parse).ok().map(|_| Interest::Take)
 }
 
-fn pop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>, end: End) -> CommandResult {
+pub(crate) fn pop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>, end: End) -> CommandResult {
     at_most(args, 3)?;
     let count = args.get(2).map(positive_count).transpose()?;
     let request = MultiPop { keys: args.until(2).without(1), end, count: count.unwrap_or(1) };
@@ -52,7 +36,12 @@ fn pop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>, end: End) -
     pop_members(session, request, format, reply)
 }
 
-fn pop_first(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>, end: End) -> CommandResult {
+pub(crate) fn pop_first(
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+    end: End,
+) -> CommandResult {
     let timeout_at = args.len() - 1;
     blocking_timeout(args.at(timeout_at))?;
     let request = MultiPop { keys: args.until(timeout_at).without(1), end, count: 1 };
@@ -61,7 +50,7 @@ fn pop_first(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>, end: 
 
 /// The end of a sorted set from which members are removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum End {
+pub(crate) enum End {
     Lowest,
     Highest,
 }

@@ -103,7 +103,7 @@ impl<'a> Request<'a> {
     }
 }
 
-fn answer(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, form: Form) -> CommandResult {
+pub(crate) fn answer(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, form: Form) -> CommandResult {
     let Request { bounds, reverse, scores, skip, limit } = Request::parse(form, args, 2)?;
     session.engine.read(args.at(1), |view| {
         let members: Vec<(Name<'_>, f64)> =
@@ -111,34 +111,6 @@ fn answer(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, form: Form) 
         write_members(reply, &members, scores);
         Ok(())
     })
-}
-
-pub(crate) fn zrange(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    answer(session, args, reply, Form::RANGE)
-}
-
-pub(crate) fn zrevrange(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    answer(session, args, reply, Form::REVERSE)
-}
-
-pub(crate) fn zrangebyscore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    answer(session, args, reply, Form::BY_SCORE)
-}
-
-pub(crate) fn zrevrangebyscore(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> CommandResult {
-    answer(session, args, reply, Form::REVERSE_BY_SCORE)
-}
-
-pub(crate) fn zrangebylex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    answer(session, args, reply, Form::BY_NAME)
-}
-
-pub(crate) fn zrevrangebylex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    answer(session, args, reply, Form::REVERSE_BY_NAME)
 }
 
 pub(crate) fn zrangestore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
@@ -151,15 +123,7 @@ pub(crate) fn zrangestore(session: &mut Session, args: Args<'_>, reply: &mut Rep
     Ok(())
 }
 
-pub(crate) fn zcount(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    count(session, args, reply, By::Score)
-}
-
-pub(crate) fn zlexcount(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    count(session, args, reply, By::Name)
-}
-
-fn count(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, by: By) -> CommandResult {
+pub(crate) fn count(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, by: By) -> CommandResult {
     let bounds = Bounds::parse(by, args.at(2), args.at(3))?;
     reply.count(read_collection(session, args.at(1), sorted, |fields, _| bounds.count(fields))?);
     Ok(())

@@ -13,29 +13,13 @@ pub(crate) fn zrem(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     Ok(())
 }
 
-pub(crate) fn zremrangebyrank(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    remove_by(session, args, reply, By::Rank)
-}
-
-pub(crate) fn zremrangebyscore(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> CommandResult {
-    remove_by(session, args, reply, By::Score)
-}
-
-pub(crate) fn zremrangebylex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    remove_by(session, args, reply, By::Name)
-}
-
 /// Returns whether a request removes a range of few members.
 pub(crate) fn removes_few(engine: &Engine, args: Args<'_>, by: By) -> bool {
     Bounds::parse(by, args.at(2), args.at(3))
         .is_ok_and(|bounds| bounds.visits_few(engine, args.at(1), usize::MAX))
 }
 
-fn remove_by(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, by: By) -> CommandResult {
+pub(crate) fn remove_by(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, by: By) -> CommandResult {
     let bounds = Bounds::parse(by, args.at(2), args.at(3))?;
     reply.count(remove_range(&session.engine, args.at(1), bounds, false, usize::MAX)?.len());
     Ok(())

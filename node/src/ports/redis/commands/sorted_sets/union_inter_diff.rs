@@ -201,7 +201,7 @@ impl<'a> Request<'a> {
     }
 }
 
-fn answer(
+pub(crate) fn answer(
     session: &Session,
     args: Args<'_>,
     reply: &mut Reply<'_>,
@@ -214,7 +214,7 @@ fn answer(
     Ok(())
 }
 
-fn store(
+pub(crate) fn store(
     session: &mut Session,
     args: Args<'_>,
     reply: &mut Reply<'_>,
@@ -227,30 +227,6 @@ fn store(
     session.store_result(args.at(1), members.len(), |key| replace(key, &members))?;
     reply.count(members.len());
     Ok(())
-}
-
-pub(crate) fn zunion(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    answer(session, args, reply, Operation::Union, "zunion")
-}
-
-pub(crate) fn zinter(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    answer(session, args, reply, Operation::Intersection, "zinter")
-}
-
-pub(crate) fn zdiff(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    answer(session, args, reply, Operation::Difference, "zdiff")
-}
-
-pub(crate) fn zunionstore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    store(session, args, reply, Operation::Union, "zunionstore")
-}
-
-pub(crate) fn zinterstore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    store(session, args, reply, Operation::Intersection, "zinterstore")
-}
-
-pub(crate) fn zdiffstore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    store(session, args, reply, Operation::Difference, "zdiffstore")
 }
 
 pub(crate) fn zintercard(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {

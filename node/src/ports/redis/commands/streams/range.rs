@@ -8,6 +8,13 @@ use crate::ports::redis::commands::arguments::integer;
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::session::Session;
 
+/// The order of the entries in a reply, by ID.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Order {
+    Ascending,
+    Descending,
+}
+
 pub(crate) fn xlen(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let len =
         session.engine.read(args.at(1), |view| stream_of(view).map(|stream| stream.map(Stream::len)))?;
@@ -15,15 +22,8 @@ pub(crate) fn xlen(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     Ok(())
 }
 
-pub(crate) fn xrange(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    range(session, args, reply, false)
-}
-
-pub(crate) fn xrevrange(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    range(session, args, reply, true)
-}
-
-fn range(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, reverses: bool) -> CommandResult {
+pub(crate) fn range(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, order: Order) -> CommandResult {
+    let reverses = order == Order::Descending;
     let (start, end) = if reverses { (args.at(3), args.at(2)) } else { (args.at(2), args.at(3)) };
     let ids = id::parse_start(start)?..=id::parse_end(end)?;
     let mut count = usize::MAX;

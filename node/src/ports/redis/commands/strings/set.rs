@@ -74,7 +74,7 @@ pub(crate) fn setnx(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
     Ok(())
 }
 
-fn set_with_ttl(
+pub(crate) fn set_with_ttl(
     session: &Session,
     args: Args<'_>,
     reply: &mut Reply<'_>,
@@ -86,14 +86,6 @@ fn set_with_ttl(
     engine.set_borrowed(args.at(1), args.at(3), Some(at_ms))?;
     reply.ok();
     Ok(())
-}
-
-pub(crate) fn setex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    set_with_ttl(session, args, reply, TimeUnit::SECONDS, "setex")
-}
-
-pub(crate) fn psetex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    set_with_ttl(session, args, reply, TimeUnit::MILLISECONDS, "psetex")
 }
 
 /// Returns the key-value pairs of `MSET` or `MSETNX`.
