@@ -33,10 +33,7 @@ impl Runtime {
         if self.replica.is_lite() {
             self.await_links().await;
         }
-        loop {
-            if self.replica.is_lite() || self.may_serve() {
-                break;
-            }
+        while !self.replica.is_lite() && !self.may_serve() {
             let has_all_clocks = {
                 let joining = self.joining.lock();
                 joining.has_all_clocks() && !joining.is_alone()

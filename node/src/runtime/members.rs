@@ -86,7 +86,8 @@ impl Runtime {
                 ViewEvent::Changed { node, from, to } => {
                     tracing::info!(peer = %node, %from, %to, "member changed");
                     match to {
-                        MemberState::Down => self.mark_owner_unreachable(&node),
+                        // The member still counts as an owner of its data.
+                        MemberState::Down => self.replica.progress().handle_unreachable(&node),
                         _ => self.mark_owner_reachable(&node, None),
                     }
                     if to == MemberState::Healthy && !self.is_lite_peer(&node) {
@@ -129,7 +130,8 @@ impl Runtime {
 
     fn member_gone(&self, node: NodeId, incarnation: u64) {
         self.to_forget.lock().remove(&node);
-        self.owner_left(incarnation);
+        let clock = self.replica.clock.send_time();
+        self.replica.progress().handle_left(ActorId::new(incarnation), clock);
         self.replica.foreign_copies().forget_peer(&node);
         self.replica.clock.forget(&node);
         self.serving_peers.lock().remove(&node);
@@ -137,7 +139,7 @@ impl Runtime {
     }
 
     /// Records that a member is reachable. It counts as an owner of the data that it receives.
-    pub(super) fn mark_owner_reachable(&self, node: &NodeId, replaces: Option<u64>) {
+    fn mark_owner_reachable(&self, node: &NodeId, replaces: Option<u64>) {
         let clock = self.replica.clock.send_time();
         let incarnation =
             self.peers.view.lock().peers().find(|member| member.node == *node).map(|peer| peer.incarnation);
@@ -148,16 +150,5 @@ impl Runtime {
             replaces.map(ActorId::new),
             clock,
         );
-    }
-
-    /// Records that a member is unreachable. It still counts as an owner of its data.
-    pub(super) fn mark_owner_unreachable(&self, node: &NodeId) {
-        self.replica.progress().handle_unreachable(node);
-    }
-
-    /// Records that a member left gracefully.
-    pub(super) fn owner_left(&self, incarnation: u64) {
-        let clock = self.replica.clock.send_time();
-        self.replica.progress().handle_left(ActorId::new(incarnation), clock);
     }
 }

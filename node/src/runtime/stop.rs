@@ -41,15 +41,7 @@ const PAUSE_TIMEOUT: Duration = BRIEF_WAIT.saturating_mul(6);
 impl Runtime {
     /// Stops the node because of `error`. Writes and gossip end, and waiters receive the error.
     pub(super) fn fail(&self, error: &NodeError) {
-        self.replica.phase.close();
-        let first = self.outcome.send_if_modified(|outcome| {
-            let running = matches!(outcome, Outcome::Joining | Outcome::Serving);
-            if running {
-                *outcome = Outcome::Failed(error.clone());
-            }
-            running
-        });
-        if first {
+        if self.close_with(Outcome::Failed(error.clone())) {
             tracing::error!(%error, "the node is stopping");
             self.stop_tasks();
         }
@@ -57,15 +49,20 @@ impl Runtime {
 
     /// Stops immediately without notifying peers.
     pub(crate) fn abort(&self) {
+        self.close_with(Outcome::Stopped);
+        self.stop_tasks();
+    }
+
+    /// Refuses further requests and publishes how the node ended. Returns whether it was still running.
+    fn close_with(&self, ended: Outcome) -> bool {
         self.replica.phase.close();
         self.outcome.send_if_modified(|outcome| {
             let running = matches!(outcome, Outcome::Joining | Outcome::Serving);
             if running {
-                *outcome = Outcome::Stopped;
+                *outcome = ended;
             }
             running
-        });
-        self.stop_tasks();
+        })
     }
 
     /// Leaves the cluster permanently. Hands this node's slots to other nodes first, and serves until that is

@@ -59,8 +59,8 @@ pub(super) struct Exchange {
     pub(super) is_routine: bool,
     /// Whether to skip keys that the peer lacks but has confirmed.
     peer_may_lack: bool,
-    /// Whether the session ends only after replication has delivered the entries handed to it.
-    pub(super) awaits_handed: bool,
+    /// Whether the session ends only after replication has delivered the entries handed to it, and debts are settled.
+    pub(super) settles: bool,
     /// The keys that the peer has handed to replication in this session.
     handed: BTreeSet<Position>,
     /// The large keys that wait to be compared.
@@ -109,7 +109,7 @@ impl Exchange {
             arrived: VecDeque::new(),
             is_routine: false,
             peer_may_lack: false,
-            awaits_handed: false,
+            settles: false,
             handed: BTreeSet::new(),
             large: Vec::new(),
             set_aside: None,
@@ -251,7 +251,7 @@ impl Exchange {
         let given = self.give.drain(..answered).collect();
         self.report.sent += entries.len() as u64;
         self.report.handed += handed.len() as u64;
-        if !handed.is_empty() && !self.awaits_handed {
+        if !handed.is_empty() && !self.settles {
             // A large key in use differs in every session, so it must not keep this node from giving up its slot.
             // The node keeps such a key until the owners have it.
             let held = handed_keys.iter().filter(|key| !replica.store.slots.is_foreign(key));
@@ -323,7 +323,7 @@ impl Exchange {
         self.want.extend(merged);
         self.handed.extend(&handed);
         self.report.handed += handed.len() as u64;
-        if !handed.is_empty() && !self.awaits_handed {
+        if !handed.is_empty() && !self.settles {
             // Entries that replication has already delivered matter only while this node is catching up.
             let catches_up = !replica.cluster.lock().has_caught_up();
             let brought = handed.iter().filter(|_| catches_up);

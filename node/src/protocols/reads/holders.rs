@@ -1,10 +1,10 @@
 //! Chooses the nodes that a read asks.
 
-use rumour_crdt::ActorId;
 use rumour_transport::Peer;
 
 use super::{ReadKey, ReadKeys, ReadService};
 use crate::base::consistency::Tally;
+use crate::protocols::peers::actor_of;
 
 /// A node to query, with the keys that it holds.
 pub(super) type Holder = (Peer, ReadKeys);
@@ -26,9 +26,7 @@ impl ReadService {
     pub(super) fn usable_holders(&self, keys: &ReadKeys) -> Vec<Holder> {
         let mut holders = self.connected_holders(keys);
         self.sort_by_preference(&mut holders, |(peer, _)| peer);
-        self.replica
-            .remover()
-            .retain_compatible(&mut holders, |(peer, _)| ActorId::new(peer.info().incarnation));
+        self.replica.remover().retain_compatible(&mut holders, |(peer, _)| actor_of(peer));
         holders
     }
 

@@ -49,8 +49,7 @@ use crate::base::lock_order::{Mutex, rank};
 use crate::protocols::peers::{Jobs, Peers};
 use crate::replica::Replica;
 
-pub(crate) use export::ExportRequest;
-pub(crate) use export::{ExportPage, KeyCopy};
+pub(crate) use export::{ExportPage, ExportRequest, KeyCopy};
 pub(crate) use keys::{ReadKey, ReadKeys};
 pub(crate) use messages::{
     PositionsReply, PositionsRequest, ReadReply, ReadRequest, ReplierKeyState, RequestedKey, Wanted,
@@ -97,11 +96,9 @@ pub(crate) struct ReadService {
 
 impl ReadService {
     pub(super) fn new(peers: &Arc<Peers>, invalidation: Arc<InvalidationService>) -> Self {
-        let replica = peers.replica.clone();
-        let peers = peers.clone();
         Self {
-            peers,
-            replica,
+            peers: peers.clone(),
+            replica: peers.replica.clone(),
             invalidation,
             fetches: Default::default(),
             batches: Default::default(),

@@ -43,13 +43,8 @@ pub(crate) struct RemovalService {
     progress: Arc<ProgressService>,
     sync: Arc<SyncService>,
     tombstones_limit: usize,
-    jobs: Jobs<RemovalJob>,
-}
-
-/// Background work of which only one instance runs at a time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum RemovalJob {
-    CompareFormerSlots,
+    /// The one task that compares former slots with their owners.
+    comparing: Jobs<()>,
 }
 
 impl RemovalService {
@@ -67,7 +62,7 @@ impl RemovalService {
             progress,
             sync,
             tombstones_limit,
-            jobs: Jobs::default(),
+            comparing: Jobs::default(),
         }
     }
 
@@ -170,7 +165,7 @@ impl RemovalService {
             return;
         }
         let service = Arc::clone(self);
-        self.jobs.spawn(&self.peers, RemovalJob::CompareFormerSlots, async move {
+        self.comparing.spawn(&self.peers, (), async move {
             let replica = &service.replica;
             let mut failures = 0;
             let hold = replica.remover().hold_for_former_slots();

@@ -5,8 +5,7 @@ use futures_util::future::try_join_all;
 use rumour_crdt::{ActorId, Hlc};
 use tokio::time::sleep;
 
-use super::Snapshots;
-use super::{Outcome, POLL, Party, ask};
+use super::{Outcome, POLL, Party, Snapshots, ask};
 use crate::replica::snapshot::SnapshotError;
 use crate::replica::snapshot::protocol::{LatestUnits, Reply, Request};
 use crate::replica::store::LogWait;

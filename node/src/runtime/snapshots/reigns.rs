@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 use rumour_transport::NodeId;
 use tokio::time::timeout;
 
-use super::Snapshots;
-use super::{Outcome, Party, ask};
+use super::{Outcome, Party, Snapshots, ask};
 use crate::base::timeouts::SILENCE_LIMIT;
 use crate::protocols::routing::Reign;
 use crate::replica::snapshot::protocol::{Reply, Request, State};

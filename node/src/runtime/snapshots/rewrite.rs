@@ -8,9 +8,8 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use rumour_crdt::{Entry, Hlc, Stamp};
 
-use super::Outcome;
-use super::Snapshots;
 use super::load::take_libraries;
+use super::{Outcome, Snapshots};
 use crate::base::database::{JOURNAL, database_of, name_of};
 use crate::base::worker;
 use crate::cluster::slot::slot_of;

@@ -6,9 +6,8 @@ use std::time::Duration;
 use rumour_crdt::Hlc;
 use tokio::time::{Instant, sleep};
 
-use super::Snapshots;
 use super::write::PortionWriter;
-use super::{ANSWER_TIMEOUT, Job, Outcome, POLL};
+use super::{ANSWER_TIMEOUT, Job, Outcome, POLL, Snapshots};
 use crate::base::timeouts::STALL_TIMEOUT;
 use crate::replica::progress::Transfer;
 use crate::replica::report::events::Event;

@@ -11,8 +11,7 @@ use rumour_crdt::{ActorId, Entry, Hlc};
 use rumour_transport::{NodeId, Peer};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Outcome;
-use super::Snapshots;
+use super::{Outcome, Snapshots};
 use crate::base::database::{JOURNAL, database_of};
 use crate::base::worker;
 use crate::cluster::slot::slot_of;

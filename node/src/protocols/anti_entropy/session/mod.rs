@@ -44,8 +44,6 @@ pub(crate) struct SyncSession {
     peer: ActorId,
     salt: u64,
     scope: SyncScope,
-    /// Whether debts must be settled before the session ends.
-    settles: bool,
     phase: Phase,
     basis: Basis,
     pub(super) exchange: Exchange,
@@ -185,7 +183,6 @@ impl SyncSession {
             peer,
             salt,
             scope: SyncScope::Full,
-            settles: false,
             phase: Phase::Opening { peer_has_released: None },
             basis,
             exchange: Exchange::new(node, peer, skip_young),
@@ -198,9 +195,8 @@ impl SyncSession {
     /// Sets the scope of a session in a cluster that evicts.
     pub(crate) fn with_scope(mut self, scope: SyncScope) -> Self {
         self.exchange.is_routine = matches!(scope, SyncScope::Routine { .. });
-        let settles = !self.exchange.is_routine;
-        self.exchange.awaits_handed = settles;
-        Self { scope, settles, ..self }
+        self.exchange.settles = !self.exchange.is_routine;
+        Self { scope, ..self }
     }
 
     /// Makes this a session over slots that this node has given up. It fails unless the peer has the same
@@ -258,7 +254,7 @@ impl SyncSession {
             }
             Phase::Listing { listing, parked_due } if self.exchange.waiting() < LISTED_AHEAD => {
                 let request = listing.request()?;
-                if self.settles && now >= *parked_due.get_or_insert(now + PARKED_INTERVAL) {
+                if self.exchange.settles && now >= *parked_due.get_or_insert(now + PARKED_INTERVAL) {
                     *parked_due = None;
                     self.exchange.want_parked(replica, &self.basis.slots);
                 }
@@ -296,8 +292,8 @@ impl SyncSession {
             }),
             Phase::Listing { listing, .. } => {
                 debug_assert!(!listing.goes_on(), "the listing is incomplete");
-                let parked_rounds = if self.settles { PARKED_ROUNDS } else { 0 };
-                self.phase = Phase::Finishing { parked_rounds, must_settle: self.settles };
+                let parked_rounds = if self.exchange.settles { PARKED_ROUNDS } else { 0 };
+                self.phase = Phase::Finishing { parked_rounds, must_settle: self.exchange.settles };
                 self.advance(replica, now)
             }
             Phase::Finishing { .. } if !self.exchange.large.is_empty() => {
