@@ -80,11 +80,9 @@ pub(crate) struct InvalidationService {
 
 impl InvalidationService {
     pub(super) fn new(peers: &Arc<Peers>) -> Self {
-        let replica = peers.replica.clone();
-        let peers = peers.clone();
         Self {
-            peers,
-            replica,
+            peers: peers.clone(),
+            replica: peers.replica.clone(),
             acknowledged: Mutex::default(),
             acknowledged_changed: Notify::new(),
             awaited_everywhere: AtomicU64::new(0),

@@ -125,7 +125,7 @@ impl Catalog {
 
     /// Returns the stamp of the latest change.
     pub(crate) fn latest(&self) -> Option<Stamp> {
-        self.records.values().map(|(stamp, _)| *stamp).max().max(self.flushed)
+        self.stamps().max().max(self.flushed)
     }
 
     /// Adds all of the libraries, or none. `mint` returns a new stamp that is later than its argument.

@@ -23,14 +23,11 @@ use crate::base::keyspace_events::KeyspaceEvents;
 use crate::base::lock_order::{Mutex, rank};
 use crate::protocols::peers::Peers;
 pub(crate) use backlog_limits::BacklogLimits;
-pub(crate) use broadcast::PublishReceipt;
-pub(crate) use broadcast::{Broadcast, Received};
+pub(crate) use broadcast::{Broadcast, PublishReceipt, Received};
 pub(crate) use census::Census;
-pub(crate) use keyspace::EventSetting;
-pub(crate) use keyspace::notifications;
-pub(crate) use subscribers::BacklogGauge;
+pub(crate) use keyspace::{EventSetting, notifications};
 pub(crate) use subscribers::{
-    Audience, Loss, PublishedMessage, Subscriber, SubscriberDelivery, Subscribers, Topic,
+    Audience, BacklogGauge, Loss, PublishedMessage, Subscriber, SubscriberDelivery, Subscribers, Topic,
 };
 pub(crate) use unlinked::ReceivedQuery;
 

@@ -295,9 +295,7 @@ impl RoutingService {
         let Some(tracker) = self.peers.replica.fanout.track_queued(claimant.node()) else { return true };
         timeout_at(deadline, tracker.held_by(claimant.info().incarnation)).await.is_ok()
     }
-}
 
-impl RoutingService {
     pub(super) async fn answer_announcement(
         self: &Arc<Self>,
         from: &PeerInfo,

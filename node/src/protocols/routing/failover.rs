@@ -8,10 +8,9 @@ use rumour_transport::{NodeId, Peer, PeerInfo, RequestError, RequestRefused};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use super::MoveError;
-use super::RoutingService;
 use super::election::{TERM_LIMIT, TICK};
 use super::primaries::Heartbeat;
+use super::{MoveError, RoutingService};
 use crate::base::timeouts::LAG_LIMIT;
 use crate::cluster::configuration::Voters;
 use crate::protocols::peers::{PeerError, Probe, Rpc, Serve, VERSION_5};
@@ -51,7 +50,11 @@ impl RoutingService {
 
     /// Returns whether this node is connected to a majority of the members.
     pub(crate) fn has_majority(&self) -> bool {
-        let peers = self.peers.met();
+        self.form_majority(&self.peers.met())
+    }
+
+    /// Returns whether these peers form a majority with this node.
+    pub(super) fn form_majority(&self, peers: &[Peer]) -> bool {
         let voters = self.peers.replica.cluster.lock().voters();
         voters.is_majority(|voter| {
             voter == self.peers.me.incarnation || peers.iter().any(|peer| peer.info().incarnation == voter)

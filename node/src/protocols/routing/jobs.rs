@@ -159,7 +159,7 @@ impl RoutingService {
             Choice::Here if state.primaries.needs_majority() && self.reigns.is_due() => Primary::Undecided,
             Choice::Here => {
                 let tenure = &state.primaries.tenure;
-                let mandate = state.primaries.tenure.mandate();
+                let mandate = tenure.mandate();
                 if tenure.honours(mandate, self.peers.replica.clock.steady_time()) {
                     Primary::Here(TermGuard {
                         _term: state.term.clone(),

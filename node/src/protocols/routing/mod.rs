@@ -41,9 +41,8 @@ pub(crate) use holders::AwaitHolders;
 pub(crate) use jobs::{
     CLAIM_PATIENCE, HOLD_LIMIT, Job, JobKind, JobResult, Primary, RoutedReply, RoutedRequest,
 };
-pub(crate) use primaries::MoveError;
 use primaries::Primaries;
-pub(crate) use primaries::{Heartbeat, Mandate};
+pub(crate) use primaries::{Heartbeat, Mandate, MoveError};
 pub(crate) use receipts::{JobId, LaneGuard, PassReceipts, RECEIPT_BYTES_LIMIT, Receipt};
 pub(crate) use reign::{
     EnterReign, Reign, ReignDigests, ReignEntries, ReignQuery, ReignScoped, ReignVersions, Seal,

@@ -19,8 +19,7 @@ use crate::base::lock_order::{Mutex, rank};
 use crate::base::timeouts::LAG_LIMIT;
 use crate::cluster::slot::slot_of;
 use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_5};
-use crate::replica::waiters::{HOLD_STEP, hold_step};
-use crate::replica::waiters::{Queues, Ticket};
+use crate::replica::waiters::{HOLD_STEP, Queues, Ticket, hold_step};
 
 /// The interval at which waiters follow a new primary, and late turns end.
 const TICK: Duration = Duration::from_millis(250);

@@ -10,8 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rumour_crdt::{ActorId, Entry, Hlc};
-use rumour_transport::codec;
-use rumour_transport::codec::{CodecError, Pieces};
+use rumour_transport::codec::{self, CodecError, Pieces};
 
 use super::log_frame::{Flags, LogHeader};
 use crate::base::worker;

@@ -265,13 +265,6 @@ impl RoutingService {
         }
     }
 
-    /// Returns whether these peers form a majority with this node.
-    fn form_majority(&self, peers: &[Peer]) -> bool {
-        let counted = incarnations_of(peers);
-        let voters = self.peers.replica.cluster.lock().voters();
-        voters.is_majority(|voter| voter == self.peers.me.incarnation || counted.contains(&voter))
-    }
-
     fn seal(&self, request: &Seal, sender: Option<&Peer>) -> Result<(), PeerError> {
         let mut circle = self.circle();
         if sender.is_some_and(|sender| !circle.has_admitted(sender)) {
