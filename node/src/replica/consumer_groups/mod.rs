@@ -24,10 +24,8 @@ use std::iter::once;
 
 use rumour_crdt::{Element, ElementRange, Stream, StreamId, varint};
 
-pub(crate) use self::cursor::Cursor;
-pub(crate) use self::cursor::WriterPosition;
-pub(crate) use self::names::Name;
-pub(crate) use self::names::{ConsumerId, Names, Part, id_in};
+pub(crate) use self::cursor::{Cursor, WriterPosition};
+pub(crate) use self::names::{ConsumerId, Name, Names, Part, id_in};
 pub(crate) use self::records::{Consumer, Pending};
 
 /// The consumers and the pending entries of one group.

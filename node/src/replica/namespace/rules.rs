@@ -147,8 +147,8 @@ impl Rules {
         let default = Rule::new(rules.len(), default, counts(DEFAULT_NAMESPACE));
         let all = || rules.iter().chain([&default]);
         let asks = all().any(|rule| rule.read.max(rule.write) > Consistency::One);
-        let [loads, cascades] = [|keys: KeyRules| keys.loads, |keys: KeyRules| keys.cascades]
-            .map(|does| all().any(|rule| does(rule.keys)));
+        let loads = all().any(|rule| rule.keys.loads);
+        let cascades = all().any(|rule| rule.keys.cascades);
         let slides = all().any(|rule| rule.keys.slides);
         let routes = all().any(|rule| rule.route > Some(Route::Local));
         let built = Self {
@@ -302,10 +302,9 @@ impl Rules {
     /// are listed and the rest are summed.
     pub(crate) fn all_stats(&self) -> BTreeMap<String, NamespaceStats> {
         let mut all: BTreeMap<String, NamespaceStats> = BTreeMap::new();
-        let default = &self.default;
         let others = self.rules.len() >= LISTED;
-        for rule in self.rules.iter().chain([default]) {
-            let is_listed = !others || rule.place < LISTED - 2 || std::ptr::eq(rule, default);
+        for rule in self.all() {
+            let is_listed = !others || rule.place < LISTED - 2 || std::ptr::eq(rule, &raw const self.default);
             let name = if is_listed { &*rule.name } else { OTHER };
             all.entry(name.to_owned()).or_default().add(rule.counts.read());
         }

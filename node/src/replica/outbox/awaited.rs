@@ -91,12 +91,10 @@ impl Awaited {
             self.waiters.retain(|waiter| !waiter.is_abandoned());
             self.kept = self.waiters.len();
         }
-        let tracker = Arc::downgrade(tracker);
-        let changes = [change].into();
         self.waiters.push_back(Waiter {
             offsets,
-            tracker,
-            changes,
+            tracker: Arc::downgrade(tracker),
+            changes: [change].into(),
             is_overtaken: false,
             first_progress: None,
         });

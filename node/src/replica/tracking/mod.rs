@@ -465,10 +465,9 @@ impl TrackedKeys {
             .iter()
             .filter(|id| ids.binary_search(id).is_err() && listeners.all.get(id).is_some_and(is_meant));
         for id in ids.iter().chain(unread) {
-            let listener = listeners.all.get(id).filter(|listener| is_recipient(*id, listener));
-            listener
-                .into_iter()
-                .for_each(|listener| listener.inbox.push(Bytes::copy_from_slice(key), reason));
+            if let Some(listener) = listeners.all.get(id).filter(|listener| is_recipient(*id, listener)) {
+                listener.inbox.push(Bytes::copy_from_slice(key), reason);
+            }
         }
     }
 

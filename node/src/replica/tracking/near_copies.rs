@@ -48,14 +48,13 @@ struct NearCopy {
 
 impl NearCopies {
     pub(crate) fn new(bytes_limit: usize) -> Self {
-        let fetched = vec![0; FETCHED_LIMIT].into();
         Self {
             copies: Default::default(),
             by_use: Default::default(),
             uses: 0,
             bytes: 0,
             bytes_limit,
-            fetched,
+            fetched: vec![0; FETCHED_LIMIT].into(),
             dropped: Default::default(),
             reported_at: Default::default(),
         }

@@ -178,11 +178,8 @@ impl Fanout {
 
     /// Returns whether so many members are out of reach that [`reaches_majority`](Self::reaches_majority) may fail.
     pub(crate) fn may_lack_majority(&self) -> bool {
-        self.queues
-            .read()
-            .routing
-            .as_ref()
-            .is_some_and(|routing| 2 * routing.unreached() >= routing.copies(0))
+        let queues = self.queues.read();
+        queues.routing.as_ref().is_some_and(|routing| 2 * routing.unreached() >= routing.copies(0))
     }
 
     /// Returns a value that changes whenever a peer connects, disconnects or stops taking foreign copies.
@@ -197,13 +194,9 @@ impl Fanout {
 
     /// Returns how long the oldest key that a connected peer lacks has waited.
     pub(crate) fn lag(&self, now: Instant) -> Duration {
-        self.queues
-            .read()
-            .by_node
-            .values()
-            .filter_map(|queue| queue.outbox.lock().lag(now))
-            .max()
-            .unwrap_or_default()
+        let queues = self.queues.read();
+        let lags = queues.by_node.values().filter_map(|queue| queue.outbox.lock().lag(now));
+        lags.max().unwrap_or_default()
     }
 
     /// Returns the age of the oldest write queued for `peer`, if it is connected.

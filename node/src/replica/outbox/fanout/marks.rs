@@ -71,11 +71,9 @@ impl Fanout {
 
     /// Records that a write was dropped from some queue although it counts as sent.
     pub(crate) fn interrupt_deliveries(&self) {
-        self.queues
-            .read()
-            .by_node
-            .values()
-            .for_each(|queue| queue.outbox.lock().progress.handle_skipped_write());
+        for queue in self.queues.read().by_node.values() {
+            queue.outbox.lock().progress.handle_skipped_write();
+        }
     }
 
     /// Returns the offsets of the changes that `peer` lacks, if it is linked.

@@ -307,10 +307,8 @@ impl Fanout {
     /// Registers `tracker` to be acknowledged once `peer` has acknowledged everything now queued for it.
     pub(crate) fn await_all(&self, peer: &NodeId, tracker: &Arc<AckTracker>) -> Behind {
         let queues = self.queues.read();
-        queues
-            .by_node
-            .get(peer)
-            .map_or(Behind::Unknown, |queue| queue.change(|outbox| outbox.await_all(tracker)))
+        let Some(queue) = queues.by_node.get(peer) else { return Behind::Unknown };
+        queue.change(|outbox| outbox.await_all(tracker))
     }
 
     /// Returns a tracker for the present end of the log of `peer`, or `None` if it has acknowledged all of it.
@@ -416,15 +414,12 @@ impl PeerQueues {
     fn add(&mut self, peer: &NodeId, keys_limit: usize) -> Arc<PeerQueue> {
         let queue = self.by_node.entry(peer.clone()).or_insert_with(|| {
             self.created += 1;
-            let outbox = Mutex::new(Outbox::new(keys_limit));
-            let delay_us = AtomicU32::new(u32::MAX);
-            let transit_from = AtomicU64::new(0);
             Arc::new(PeerQueue {
-                outbox,
+                outbox: Mutex::new(Outbox::new(keys_limit)),
                 wake: Notify::new(),
                 number: self.created,
-                delay_us,
-                transit_from,
+                delay_us: AtomicU32::new(u32::MAX),
+                transit_from: AtomicU64::new(0),
                 is_lite: AtomicBool::new(false),
             })
         });

@@ -244,8 +244,7 @@ impl Outbox {
     pub(crate) fn postpone(&mut self, link: u64, key: &[u8], records: usize) {
         if let Some(frame) = self.latest_frame(link) {
             frame.repeated += records;
-            let start = frame.start;
-            let end = frame.end;
+            let Flight { start, end, .. } = *frame;
             self.repeat(key, start, end);
         }
     }

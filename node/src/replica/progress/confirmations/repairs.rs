@@ -96,7 +96,7 @@ impl Confirmations {
     /// Handles a lost connection. Requests a repair with that peer, and with the owners that may lack its
     /// last writes.
     pub(crate) fn note_lost_link(&mut self, peer: ActorId, clock: Hlc) {
-        let received = self.received.get(&peer).copied().unwrap_or_default();
+        let received = self.received_at(peer);
         let is_affected = |owner: &ActorId| *owner == peer || self.until(peer, *owner) < received;
         for owner in Vec::from_iter(self.owners.keys().copied().filter(is_affected)) {
             self.owners.entry(owner).and_modify(|owner| owner.note_missed(clock));

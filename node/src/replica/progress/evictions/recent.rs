@@ -259,12 +259,7 @@ impl RecentEvictions {
         let mut doubts =
             vec![Doubt::new(write, Vec::new(), self.forgotten.max(confirmations.floor_adopted()))];
         for one in self.settled.of(hash) {
-            doubts.push(Doubt {
-                write: one.write,
-                lacking: Vec::new(),
-                settled: one.at,
-                is_delta: one.loss.is_delta,
-            });
+            doubts.push(Doubt { is_delta: one.loss.is_delta, ..Doubt::new(one.write, Vec::new(), one.at) });
         }
         for one in self.waiting.of(hash) {
             let lacking = confirmations.lacking(one.slot, one.writer, one.write.time).collect();

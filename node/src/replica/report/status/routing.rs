@@ -66,7 +66,7 @@ pub(crate) fn outgrown() -> Warning {
     )
 }
 
-fn listed(nodes: &[NodeId]) -> String {
+pub(super) fn listed(nodes: &[NodeId]) -> String {
     Vec::from_iter(nodes.iter().map(NodeId::as_str)).join(", ")
 }
 

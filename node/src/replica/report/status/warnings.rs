@@ -2,10 +2,10 @@
 
 use std::sync::LazyLock;
 
-use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::Status;
+use super::routing::listed;
 use crate::base::advice::{ROLLING_RESTART, bring_back};
 use crate::base::certificate::NOTICE_MS;
 use crate::base::process;
@@ -147,7 +147,6 @@ impl Status {
 
 /// Returns the warnings about a node's place in its cluster.
 pub(crate) fn membership_warnings(cluster: &ClusterConfig) -> impl Iterator<Item = Warning> + use<> {
-    let listed = |nodes: &[NodeId]| Vec::from_iter(nodes.iter().map(NodeId::as_str)).join(", ");
     let timed_out = cluster.is_ready_by_timeout().then(|| {
         let unreachable = cluster.unreachable_members();
         Warning::new(
