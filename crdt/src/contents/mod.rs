@@ -46,7 +46,7 @@ impl<'de> Deserialize<'de> for Contents {
         if partial && data.kind() != Kind::String {
             return Err(D::Error::custom("a collection is marked as a partial counter"));
         }
-        Ok(Self { latest, partial, data, unbroken_since: 0, doubted_since: None, on_value: false })
+        Ok(Self::from_parts(latest, partial, data))
     }
 }
 
@@ -87,26 +87,17 @@ pub enum Lost {
 impl Contents {
     /// Creates a state without contributions.
     pub fn new(kind: Kind) -> Self {
-        Self {
-            latest: Stamp::ZERO,
-            partial: false,
-            data: Data::new(kind),
-            unbroken_since: 0,
-            doubted_since: None,
-            on_value: false,
-        }
+        Self::from_parts(Stamp::ZERO, false, Data::new(kind))
     }
 
     /// Creates a delta without contributions.
     pub fn delta(kind: Kind) -> Self {
-        Self {
-            latest: Stamp::ZERO,
-            partial: kind == Kind::String,
-            data: Data::delta(kind),
-            unbroken_since: 0,
-            doubted_since: None,
-            on_value: false,
-        }
+        Self::from_parts(Stamp::ZERO, kind == Kind::String, Data::delta(kind))
+    }
+
+    #[inline]
+    fn from_parts(latest: Stamp, partial: bool, data: Data) -> Self {
+        Self { latest, partial, data, unbroken_since: 0, doubted_since: None, on_value: false }
     }
 
     /// Returns the local sequence number since which this node has held the contents continuously, or 0 if it

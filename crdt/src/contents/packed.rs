@@ -53,6 +53,6 @@ impl Contents {
             Kind::SortedSet => Data::SortedSet(Fields::unpack(from)),
             Kind::Map => Data::Map(Fields::unpack(from)),
         };
-        Self { latest, partial: false, data, unbroken_since: 0, doubted_since: None, on_value: false }
+        Self::from_parts(latest, false, data)
     }
 }

@@ -2,18 +2,7 @@
 
 use super::{Contents, Data};
 use crate::counter::Reset;
-use crate::{Dot, DotSet, Stamp};
-
-impl Data {
-    fn seen(&self) -> Option<&DotSet> {
-        match self {
-            Self::Counter(_) => None,
-            Self::Values(fields) | Self::Map(fields) => Some(fields.seen()),
-            Self::Set(fields) => Some(fields.seen()),
-            Self::SortedSet(fields) => Some(fields.seen()),
-        }
-    }
-}
+use crate::{Dot, Stamp};
 
 impl Contents {
     /// Returns whether every put, and every share of a counter, started after `stamp`.
@@ -28,7 +17,8 @@ impl Contents {
 
     /// Returns whether some put was seen by both.
     pub(crate) fn shares_a_dot(&self, other: &Self) -> bool {
-        self.data.seen().zip(other.data.seen()).is_some_and(|(ours, theirs)| ours.intersects(theirs))
+        let both = self.data.collection().zip(other.data.collection());
+        both.is_some_and(|(ours, theirs)| ours.seen_dots().intersects(theirs.seen_dots()))
     }
 
     /// Returns a copy with only the contributions that started after `epoch`, and calls `dropped` for each

@@ -2,7 +2,7 @@
 //!
 //! The epoch is a threshold: a contribution survives if it started after it.
 
-use super::{Body, Conflict, ENTRY_DOTS_LIMIT, Entry, Merged, NEVER};
+use super::{Body, Conflict, ENTRY_DOTS_LIMIT, Entry, Merged};
 use crate::{Contents, Dot, Kind, Stamp, VersionVector};
 
 impl Entry {
@@ -187,14 +187,6 @@ impl Entry {
 
     /// Returns a tombstone at `epoch`, which need not be the stamp of a write.
     pub(super) fn of_epoch(epoch: Stamp) -> Self {
-        Self {
-            stamp: epoch,
-            seen: VersionVector::from(epoch.dot()),
-            body: Body::Tombstone,
-            expires_at_ms: NEVER,
-            expiry_register: None,
-            contents: None,
-            marks: None,
-        }
+        Self::tombstone(epoch, None)
     }
 }

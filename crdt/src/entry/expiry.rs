@@ -248,7 +248,8 @@ impl ExpiryRegister {
     }
 }
 
-/// See [`Entry::record_replaced_expiry`].
+/// Keeps a replaced expiry among the entry's [dots](Entry::dots), or a stale copy with that expiry could pass for
+/// a renewal once the entry's record is gone. Returns whether the version vector changed.
 pub(super) fn record_replaced_expiry(seen: &mut VersionVector, replaced: Stamp, by: Stamp) -> bool {
     let is_implied = replaced.actor == by.actor && !by.is_derived() || seen.covers(replaced.dot());
     let is_new = !is_implied && !replaced.is_derived();
@@ -274,10 +275,9 @@ impl Entry {
     pub(super) fn put_expiry(&mut self, policy: ExpiryPolicy, at_ms: Option<u64>, stamp: Stamp) {
         let at_ms = at_ms.unwrap_or(NEVER);
         for replaced in SmallVec::<[Stamp; 2]>::from_iter(self.expiry_stamps()) {
-            self.record_replaced_expiry(replaced, stamp);
+            record_replaced_expiry(&mut self.seen, replaced, stamp);
         }
-        let has_rivals = matches!(self.expiry_register.as_deref(), Some(ExpiryRegister::Rivals(_)));
-        if policy == ExpiryPolicy::LastWriter && !has_rivals {
+        if policy == ExpiryPolicy::LastWriter && !self.has_rivals() {
             self.expires_at_ms = at_ms;
             self.expiry_register = Some(Box::new(ExpiryRegister::LastWriter(stamp)));
             return;
@@ -287,17 +287,12 @@ impl Entry {
         self.resolve(rivals);
     }
 
-    /// Keeps a replaced expiry among the entry's [dots](Self::dots), or a stale copy with that expiry could pass for
-    /// a renewal once the entry's record is gone. Returns whether the version vector changed.
-    pub(super) fn record_replaced_expiry(&mut self, replaced: Stamp, by: Stamp) -> bool {
-        record_replaced_expiry(&mut self.seen, replaced, by)
-    }
-
     /// If both states have changed their expiry, adds the write that lost to the version vector. Call this after
     /// joining the two vectors. Returns whether the vector changed.
     pub(super) fn record_losing_expiry(&mut self, other: &Self) -> bool {
         let expiries = self.losing_expiry(other);
-        let is_new = expiries.is_some_and(|(losing, winning)| self.record_replaced_expiry(losing, winning));
+        let is_new =
+            expiries.is_some_and(|(losing, winning)| record_replaced_expiry(&mut self.seen, losing, winning));
         if is_new {
             // The vector now lists the node whose expiry lost, and `other` may know a later write by that node.
             // Taking that write now means that merging `other` a second time changes nothing.
@@ -392,9 +387,12 @@ impl Entry {
 
     /// Returns whether both states have the same epoch and at least one has competing expiries.
     fn has_competing_expiries(&self, other: &Self) -> bool {
-        let has_rivals =
-            |entry: &Self| matches!(entry.expiry_register.as_deref(), Some(ExpiryRegister::Rivals(_)));
-        self.stamp == other.stamp && (has_rivals(self) || has_rivals(other))
+        self.stamp == other.stamp && (self.has_rivals() || other.has_rivals())
+    }
+
+    #[inline]
+    pub(super) fn has_rivals(&self) -> bool {
+        matches!(self.expiry_register.as_deref(), Some(ExpiryRegister::Rivals(_)))
     }
 
     /// Merges the expiries of another state and returns whether anything changed. Returns `None` unless both

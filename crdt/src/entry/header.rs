@@ -50,8 +50,7 @@ pub(super) fn unpack_flags(from: &mut &[u8]) -> (u64, Option<u64>) {
 impl Entry {
     /// Returns the header, or `None` if it cannot represent this entry.
     pub fn header(&self) -> Option<Header<'_>> {
-        let has_rivals = matches!(self.expiry_register.as_deref(), Some(ExpiryRegister::Rivals(_)));
-        (self.marks.is_none() && !has_rivals && !matches!(self.body, Body::Expired))
+        (self.marks.is_none() && !self.has_rivals() && !matches!(self.body, Body::Expired))
             .then(|| self.bare_header())
     }
 

@@ -15,7 +15,7 @@
 use bytes::Bytes;
 
 use super::header::{self, HAS_EPOCH, Header, VALUE};
-use super::{Body, Entry, ExpiryRegister};
+use super::{Body, Entry};
 use crate::fields::borrowed::string_of;
 use crate::fields::splice::PackedFields;
 use crate::packing::{Base, Packer, Unpacker};
@@ -112,7 +112,7 @@ impl Entry {
     /// Returns `false` if [`pack`](Self::pack) would certainly fail. Takes constant time.
     pub fn may_pack(&self) -> bool {
         self.marks.is_none()
-            && !matches!(self.expiry_register.as_deref(), Some(ExpiryRegister::Rivals(_)))
+            && !self.has_rivals()
             && !matches!(&self.body, Body::Value(value) if value.len() > VALUE_BYTES_LIMIT)
             && self.contents().is_none_or(Contents::may_pack)
     }

@@ -1,7 +1,7 @@
 //! Collects the dots of a large delta while it is built.
 
 use super::{Fields, Payload};
-use crate::{Contents, Data, DotSet};
+use crate::{Contents, DotSet};
 
 /// The number of runs above which inserting a dot takes a noticeable part of a change.
 const RUNS_LIMIT: usize = 512;
@@ -29,12 +29,8 @@ impl DeferredDots {
             return;
         }
         let latest = delta.latest();
-        let seen = match delta.data_mut(latest) {
-            Data::Map(fields) | Data::Values(fields) => &mut fields.seen,
-            Data::Set(fields) => &mut fields.seen,
-            Data::SortedSet(fields) => &mut fields.seen,
-            Data::Counter(_) => return,
-        };
+        let Some(collection) = delta.data_mut(latest).collection_mut() else { return };
+        let seen = collection.seen_dots_mut();
         self.0.push(std::mem::take(seen));
         *seen = DotSet::union(std::mem::take(&mut self.0));
     }

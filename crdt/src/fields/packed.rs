@@ -83,7 +83,7 @@ impl<P: Payload> Fields<P> {
     {
         let seen = DotSet::unpack(from);
         let Totals { visible, counted, spent, heap, len, sum } = Totals::unpack(from);
-        let fields = Table::from(Small::unpack(len, from));
+        let fields = Table::Small(Small::unpack(len, from));
         Self { fields, seen, visible, counted, spent, sum, heap, ..Self::default() }
     }
 }

@@ -25,12 +25,6 @@ impl<P: Payload> Default for Table<P> {
     }
 }
 
-impl<P: Payload> From<Small<P>> for Table<P> {
-    fn from(small: Small<P>) -> Self {
-        Self::Small(small)
-    }
-}
-
 impl<P: Payload> Table<P> {
     pub(super) fn len(&self) -> usize {
         match self {

@@ -148,11 +148,8 @@ impl Tree<()> {
     /// Inserts a record that consists of its key and its name.
     pub(super) fn insert(&mut self, key: u64, name: Name<'_>) {
         let is_short = name.len() <= NAME_BYTES_LIMIT;
-        self.put(
-            key,
-            &name,
-            if is_short { Contents::Packed(&[]) } else { Contents::Whole(name.to_shared(), ()) },
-        );
+        let contents = if is_short { Contents::Packed(&[]) } else { Contents::Whole(name.to_shared(), ()) };
+        self.put(key, &name, contents);
     }
 }
 
