@@ -58,7 +58,7 @@ async fn greet(shared: &Arc<Shared>, incoming: Incoming) {
     let from = canonical(incoming.remote_address());
     let timeout = shared.limits.handshake_timeout;
     let failed = match tokio::time::timeout(timeout, handshake(shared, incoming, from)).await {
-        Ok(Ok(())) | Ok(Err(Failed::Gone)) => return,
+        Ok(Ok(())) => return,
         Ok(Err(failed)) => failed,
         Err(_) => {
             let why = "the handshake, the greeting or this node's admission decision timed out".to_owned();
@@ -111,18 +111,9 @@ async fn handshake(shared: &Arc<Shared>, incoming: Incoming, from: SocketAddr) -
     if let Err((reason, refusal)) = verdict {
         return Err(Failed::Reported { reason, refusal, connection, tx });
     }
-    let knows = if hello.holds == Some(shared.own.incarnation) {
-        PriorConnection::Existing
-    } else {
-        PriorConnection::Nothing
-    };
-    let greeted = Greeted {
-        connection: connection.clone(),
-        info: hello.info,
-        dialed: false,
-        reported_prior: knows,
-        held,
-    };
+    let reported_prior = PriorConnection::reported(&hello, &shared.own);
+    let greeted =
+        Greeted { connection: connection.clone(), info: hello.info, dialed: false, reported_prior, held };
     let (reason, refusal) = match shared.register_connection(greeted) {
         Ok(_) => {
             add(&shared.counters.handshakes_accepted, 1);

@@ -87,11 +87,7 @@ async fn handshake(shared: &Arc<Shared>, addr: SocketAddr) -> Result<Peer, DialE
     };
     match reply {
         Reply::Welcome(info) => {
-            let reported_prior = if holds == Some(info.incarnation) {
-                PriorConnection::Existing
-            } else {
-                PriorConnection::Nothing
-            };
+            let reported_prior = PriorConnection::reported(&hello, &info);
             welcomed(shared, Greeted { connection, info, dialed: true, reported_prior, held }, &certified)
         }
         Reply::Refused(refusal) => {

@@ -5,7 +5,6 @@ use crate::hello::{PeerInfo, Refusal};
 use crate::peer::Peer;
 use crate::stream::{FrameReceiver, FrameSender};
 use bytes::Bytes;
-use std::future::Future;
 use std::pin::Pin;
 
 /// A boxed, type-erased future.

@@ -5,6 +5,7 @@
 
 use crate::datagram::canonical;
 use crate::handler::Handler;
+use crate::hello::{Hello, PeerInfo};
 use crate::id::NodeId;
 use crate::peer::{Peer, close_code};
 use parking_lot::Mutex;
@@ -31,6 +32,12 @@ pub(crate) enum PriorConnection {
     Existing,
 }
 
+impl PriorConnection {
+    pub(crate) fn reported(hello: &Hello, acceptor: &PeerInfo) -> Self {
+        if hello.holds == Some(acceptor.incarnation) { Self::Existing } else { Self::Nothing }
+    }
+}
+
 /// Returns whether a new connection replaces the existing one. Both sides must reach the same result.
 ///
 /// - A different incarnation always replaces, because the existing connection leads to a process that is
@@ -49,15 +56,14 @@ pub(crate) fn replaces(
     reported_prior: PriorConnection,
     race_window: Duration,
 ) -> bool {
-    if new.incarnation != existing.incarnation || new.dialed == existing.dialed {
-        return new.incarnation != existing.incarnation
-            || reported_prior == PriorConnection::Nothing
-            || new.dialed;
+    if new.incarnation != existing.incarnation {
+        return true;
     }
-    match (reported_prior, new.dialed) {
-        (PriorConnection::Existing, dialed) => dialed,
-        (PriorConnection::Nothing, false) if existing_age > race_window => true,
-        (PriorConnection::Nothing, _) => {
+    match reported_prior {
+        PriorConnection::Existing => new.dialed,
+        PriorConnection::Nothing if new.dialed == existing.dialed => true,
+        PriorConnection::Nothing if !new.dialed && existing_age > race_window => true,
+        PriorConnection::Nothing => {
             let dialer = if new.dialed { own } else { peer };
             dialer == own.min(peer)
         }

@@ -78,8 +78,8 @@ macro_rules! reasons {
                 vec![$((stringify!($field), self.$field),)*]
             }
 
-            fn at(&mut self, reason: Reason) -> &mut u64 {
-                match reason { $(Reason::$variant => &mut self.$field,)* }
+            fn from_fn(count: impl Fn(Reason) -> u64) -> Self {
+                Self { $($field: count(Reason::$variant),)* }
             }
         }
     };
@@ -186,10 +186,7 @@ impl Counters {
 
     pub(crate) fn snapshot(&self, peers: usize) -> Stats {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let mut refused = Refused::default();
-        for reason in Reason::ALL {
-            *refused.at(*reason) = read(&self.refused[*reason as usize]);
-        }
+        let refused = Refused::from_fn(|reason| read(&self.refused[reason as usize]));
         Stats {
             peers: peers as u64,
             datagrams_in: read(&self.datagrams_in),

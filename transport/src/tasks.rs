@@ -3,7 +3,6 @@
 use crate::process::Process;
 use parking_lot::Mutex;
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime};
-use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;

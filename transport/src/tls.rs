@@ -313,11 +313,8 @@ fn verifier(identity: &Identity) -> Result<Verifier, IdentityError> {
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "it stands in map_err")]
-fn unusable(error: impl ToString) -> IdentityError {
-    IdentityError::Unusable(format!(
-        "the certificate, key and CA cannot be used together: {}",
-        error.to_string()
-    ))
+fn unusable(error: impl std::fmt::Display) -> IdentityError {
+    IdentityError::Unusable(format!("the certificate, key and CA cannot be used together: {error}"))
 }
 
 /// A verifier that accepts any cluster member. The chain must lead to a trusted root, but any valid node name

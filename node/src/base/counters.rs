@@ -49,9 +49,7 @@ impl Lookups {
         counter.store(counter.load(Relaxed) + 1, Relaxed);
         (!self.is_peer.load(Relaxed)).then_some(is_there)
     }
-}
 
-impl Lookups {
     /// Marks the client as another node.
     pub(crate) fn set_peer(&self) {
         self.is_peer.store(true, Relaxed);

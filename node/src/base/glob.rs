@@ -18,19 +18,15 @@ pub(crate) fn matches(pattern: &[u8], text: &[u8], ignore_case: bool) -> bool {
             star = Some((p, t));
             continue;
         }
-        match (text.get(t), one(&pattern[p..], text.get(t).copied(), ignore_case)) {
-            (None, _) if p == pattern.len() => return true,
-            (None, _) => return false,
-            (Some(_), Some(used)) => {
-                p += used;
-                t += 1;
-            }
-            (Some(_), None) => {
-                let Some((after, from)) = &mut star else { return false };
-                *from += 1;
-                p = *after;
-                t = *from;
-            }
+        let Some(&byte) = text.get(t) else { return p == pattern.len() };
+        if let Some(used) = one(&pattern[p..], byte, ignore_case) {
+            p += used;
+            t += 1;
+        } else {
+            let Some((after, from)) = &mut star else { return false };
+            *from += 1;
+            p = *after;
+            t = *from;
         }
     }
 }
@@ -46,11 +42,8 @@ pub(crate) fn fits(pattern: Option<&[u8]>, text: &[u8]) -> bool {
 }
 
 /// Returns whether a pattern contains a literal byte or a character class, rather than only wildcards.
-pub(crate) fn has_literal(mut pattern: &[u8]) -> bool {
-    while let [b'*' | b'?', rest @ ..] = pattern {
-        pattern = rest;
-    }
-    !pattern.is_empty()
+pub(crate) fn has_literal(pattern: &[u8]) -> bool {
+    pattern.iter().any(|byte| !matches!(byte, b'*' | b'?'))
 }
 
 /// Returns the part of a pattern before its first special character.
@@ -64,8 +57,7 @@ pub(crate) fn starting_with(prefix: &[u8]) -> Vec<u8> {
 }
 
 /// Matches one byte against the first element of the pattern and returns the element's length.
-fn one(pattern: &[u8], byte: Option<u8>, ignore_case: bool) -> Option<usize> {
-    let byte = byte?;
+fn one(pattern: &[u8], byte: u8, ignore_case: bool) -> Option<usize> {
     match *pattern {
         [] => None,
         [b'?', ..] => Some(1),

@@ -139,9 +139,7 @@ impl Operations {
         };
         GROUPS.map(status).into()
     }
-}
 
-impl Operations {
     /// Records `count` operations that each lasted `took`.
     pub(crate) fn observe(&self, group: OperationGroup, level: Consistency, count: u64, took: Duration) {
         static THREADS: AtomicU64 = AtomicU64::new(0);

@@ -17,7 +17,6 @@ use crate::stats::{Reason, add};
 use crate::stream::{FrameReceiver, FrameSender, OVERFLOW, StreamKind, UNREADABLE};
 use bytes::Bytes;
 use quinn::{RecvStream, SendStream, VarInt};
-use std::future::Future;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
@@ -157,8 +156,7 @@ impl Serving {
 
     async fn request(&self, tx: FrameSender, mut rx: FrameReceiver) {
         let Some((frame, permit)) = self.read_request(&mut rx).await else {
-            abandon(tx, rx);
-            return;
+            return abandon(tx, rx);
         };
         add(&self.shared.counters.requests_in, 1);
         let outcome = self.handler.request(self.peer.info().clone(), frame.kind, frame.body).await;

@@ -9,9 +9,9 @@ use crate::id::NodeId;
 use crate::key::{self, ClusterKey};
 use crate::tls;
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
+    KeyPair, KeyUsagePurpose, PKCS_ED25519, SanType, SerialNumber,
 };
-use rcgen::{Issuer, KeyUsagePurpose, PKCS_ED25519, SanType, SerialNumber};
 use ring::signature::KeyPair as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::sign::CertifiedKey;
@@ -171,35 +171,31 @@ pub(crate) fn named_node(leaf: &CertificateDer<'_>) -> Option<NodeId> {
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "it stands in map_err")]
-fn issue(error: rcgen::Error) -> IdentityError {
+fn issue(error: impl fmt::Display) -> IdentityError {
     IdentityError::Issue(error.to_string())
 }
 
 fn ed25519_from_seed(seed: [u8; 32]) -> Result<KeyPair, IdentityError> {
-    let failed = |what: &dyn fmt::Display| IdentityError::Issue(what.to_string());
-    let pair = ring::signature::Ed25519KeyPair::from_seed_unchecked(&seed).map_err(|error| failed(&error))?;
-    let public: [u8; 32] = pair.public_key().as_ref().try_into().map_err(|error| failed(&error))?;
+    let pair = ring::signature::Ed25519KeyPair::from_seed_unchecked(&seed).map_err(issue)?;
+    let public: [u8; 32] = pair.public_key().as_ref().try_into().map_err(issue)?;
     let bytes =
         ed25519::KeypairBytes { secret_key: seed, public_key: Some(ed25519::pkcs8::PublicKeyBytes(public)) };
-    let document = ed25519::pkcs8::EncodePrivateKey::to_pkcs8_der(&bytes).map_err(|error| failed(&error))?;
+    let document = ed25519::pkcs8::EncodePrivateKey::to_pkcs8_der(&bytes).map_err(issue)?;
     KeyPair::try_from(&PrivatePkcs8KeyDer::from(document.as_bytes())).map_err(issue)
 }
 
 /// Returns the CA certificate parameters, which are identical in every cluster. Only the CA key differs.
 fn authority_params() -> CertificateParams {
-    let mut params = CertificateParams::default();
-    params.distinguished_name = common_name("rumour cluster");
+    let mut params = base_params("rumour cluster");
     params.serial_number = Some(SerialNumber::from_slice(&[1]));
     // The CA may issue node certificates but no intermediate CAs.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-    fixed_validity(&mut params);
     params
 }
 
 fn leaf_params(node: &NodeId, serial: u64) -> Result<CertificateParams, IdentityError> {
-    let mut params = CertificateParams::default();
-    params.distinguished_name = common_name("rumour node");
+    let mut params = base_params("rumour node");
     params.subject_alt_names = vec![SanType::DnsName(node.as_str().try_into().map_err(issue)?)];
     // A leading 1 keeps the encoded length the same for every serial number.
     let mut bytes = [1; 9];
@@ -208,16 +204,18 @@ fn leaf_params(node: &NodeId, serial: u64) -> Result<CertificateParams, Identity
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    fixed_validity(&mut params);
     Ok(params)
 }
 
-/// Sets a very wide validity period, because membership is revoked by changing the key rather than by expiry,
-/// and a node's clock may be wrong by years. A clock without a battery starts in 1970; earlier dates cannot
-/// be parsed.
-fn fixed_validity(params: &mut CertificateParams) {
+/// Returns parameters with a very wide validity period, because membership is revoked by changing the key rather
+/// than by expiry, and a node's clock may be wrong by years. A clock without a battery starts in 1970; earlier
+/// dates cannot be parsed.
+fn base_params(name: &str) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = common_name(name);
     params.not_before = rcgen::date_time_ymd(1970, 1, 1);
     params.not_after = rcgen::date_time_ymd(4096, 1, 1);
+    params
 }
 
 fn common_name(name: &str) -> DistinguishedName {
