@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::{ClusterConfig, Notice, names_of};
-use crate::cluster::placement::{Configuration, Share};
+use crate::cluster::placement::Share;
 
 /// The minimum downtime before a member is reported. A newly discovered member counts as down until it
 /// connects, so a shorter absence means nothing.
@@ -99,10 +99,9 @@ impl ClusterConfig {
         let is_outside = |node: &&Share| {
             self.configuration().is_some_and(|known| !known.names(node.incarnation)) && !self.is_dead(node)
         };
-        let members = self.configuration().into_iter().flat_map(Configuration::members);
         let is_kept = |member: &&Share| self.maintenance.until_ms(&member.node, now_ms).is_some();
         MembershipStatus {
-            in_maintenance: names_of(members.filter(is_kept)),
+            in_maintenance: names_of(self.members().iter().filter(is_kept)),
             blocked: self.blocker.clone(),
             suspended,
             slots_lost: self.slots_lost,

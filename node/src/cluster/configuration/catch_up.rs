@@ -84,9 +84,7 @@ pub(super) struct ProgressTable {
 
 #[derive(Debug, Default)]
 struct ReportedProgress {
-    known: Option<RingEpoch>,
-    caught_up: Option<RingEpoch>,
-    released: Option<RingEpoch>,
+    stands: Stands,
     /// The peer's clock when it first reported knowing the configuration `known`.
     since: Hlc,
     /// The peer's clock when it first reported catching up with `caught_up`.
@@ -106,17 +104,17 @@ impl ProgressTable {
         clock: Hlc,
     ) -> bool {
         let reported = self.others.entry(incarnation).or_default();
-        let before = (reported.known, reported.caught_up, reported.released);
-        if Some(known) > reported.known {
-            reported.known = Some(known);
+        let before = reported.stands;
+        if Some(known) > reported.stands.known {
+            reported.stands.known = Some(known);
             reported.since = clock;
         }
-        if progress.caught_up > reported.caught_up {
-            reported.caught_up = progress.caught_up;
+        if progress.caught_up > reported.stands.caught_up {
+            reported.stands.caught_up = progress.caught_up;
             reported.caught_up_at = clock;
         }
-        reported.released = reported.released.max(progress.released);
-        (reported.known, reported.caught_up, reported.released) != before
+        reported.stands.released = reported.stands.released.max(progress.released);
+        reported.stands != before
     }
 
     /// Forgets all nodes except the members of this configuration and the previous one.
@@ -133,19 +131,12 @@ impl ProgressTable {
 
     /// Returns the progress that an incarnation last reported.
     pub(super) fn stands(&self, incarnation: u64) -> Stands {
-        let reported = self.others.get(&incarnation);
-        reported
-            .map(|reported| Stands {
-                known: reported.known,
-                caught_up: reported.caught_up,
-                released: reported.released,
-            })
-            .unwrap_or_default()
+        self.others.get(&incarnation).map(|reported| reported.stands).unwrap_or_default()
     }
 }
 
 /// A node's progress through the configurations of this cluster.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Stands {
     pub(super) known: Option<RingEpoch>,
     pub(super) caught_up: Option<RingEpoch>,
@@ -209,7 +200,8 @@ impl ClusterConfig {
         let placed = Some(owners.placed());
         let reported = self.progress.others.get(&incarnation).filter(|_| stands.caught_up >= placed);
         let was_member = owners.former_members().iter().any(|member| member.incarnation == incarnation);
-        let informed = self.progress.others.get(&incarnation).filter(|reported| reported.known >= placed);
+        let informed =
+            self.progress.others.get(&incarnation).filter(|reported| reported.stands.known >= placed);
         let uninformed = if owners.configuration().names(incarnation) { Hlc::MAX } else { Hlc::ZERO };
         OwnerProgress {
             informed_at: informed.map_or(uninformed, |reported| reported.since),
@@ -237,9 +229,8 @@ impl ClusterConfig {
 
     /// Returns the members of the latest and the previous configuration. Members of both appear twice.
     pub(super) fn current_and_former_members(&self) -> impl Iterator<Item = &Share> {
-        let members = self.configuration().map(Configuration::members).unwrap_or_default();
         let former = self.configuration().and_then(Configuration::former);
-        members.iter().chain(former.into_iter().flat_map(|former| &former.members))
+        self.members().iter().chain(former.into_iter().flat_map(|former| &former.members))
     }
 
     /// Returns the current and former members, the missing nodes of the suspension, and the voters of the
@@ -300,15 +291,14 @@ impl ClusterConfig {
 
     /// Returns the incarnations of the other members, each with whether it is known to be dead.
     pub(crate) fn other_members(&self) -> Vec<(u64, bool)> {
-        let members = self.configuration().map(Configuration::members).unwrap_or_default();
-        let others = members.iter().filter(|member| member.node != self.me.node);
+        let others = self.members().iter().filter(|member| member.node != self.me.node);
         others.map(|member| (member.incarnation, self.is_dead(member))).collect()
     }
 
     /// Returns the members that are known to be dead.
     pub(crate) fn dead_members(&self) -> std::collections::BTreeSet<u64> {
-        let members = self.configuration().map(Configuration::members).unwrap_or_default();
-        members.iter().filter(|member| self.is_dead(member)).map(|member| member.incarnation).collect()
+        let dead = self.members().iter().filter(|member| self.is_dead(member));
+        dead.map(|member| member.incarnation).collect()
     }
 
     /// Returns whether all owners of some slot are known to be dead.
@@ -329,7 +319,8 @@ impl ClusterConfig {
         let epoch = self.configuration().map(Configuration::epoch);
         let reported = self.progress.others.get(&incarnation);
         reported.is_some_and(|reported| {
-            reported.known >= epoch && given(incarnation) > reported.since.max(self.progress.read_after)
+            reported.stands.known >= epoch
+                && given(incarnation) > reported.since.max(self.progress.read_after)
         })
     }
 

@@ -76,10 +76,9 @@ impl ClusterConfig {
 
     /// Returns whether the lease has expired, and too many members are down to renew it.
     pub(super) fn has_lost_lease(&self, steady_ms: u64) -> bool {
-        let members = || self.configuration().map(Configuration::members).unwrap_or_default().iter();
         let may_grant =
             |member: &&Share| member.incarnation != self.me.incarnation && !self.is_known_down(member);
-        !self.has_lease(steady_ms) && members().filter(may_grant).count() < self.grants_needed()
+        !self.has_lease(steady_ms) && self.members().iter().filter(may_grant).count() < self.grants_needed()
     }
 
     /// Answers a request for a lease.
@@ -106,9 +105,8 @@ impl ClusterConfig {
     /// Returns whether the cluster never accepts a loss, so that no lease is needed. Amendments use only the
     /// members' settings, so a newcomer's own setting is not enough.
     fn never_accepts_loss(&self) -> bool {
-        let members = self.configuration().map(Configuration::members).unwrap_or_default();
         self.settings.accept_loss_after.is_none()
-            && members.iter().any(|member| self.announced.get(&member.incarnation) == Some(&None))
+            && self.members().iter().any(|member| self.announced.get(&member.incarnation) == Some(&None))
     }
 
     /// Returns the number of grants from other members needed for a majority.

@@ -43,19 +43,15 @@ impl ClusterConfig {
         if owners.configuration().is_suspended(slot) {
             return None;
         }
-        let now = || owners.now(slot).iter().map(|at| &owners.configuration().members()[usize::from(*at)]);
-        let before = || owners.before(slot).iter().map(|at| &owners.former_members()[usize::from(*at)]);
+        let now = || owners.of_slot(slot);
+        let before = || owners.former_of_slot(slot);
         let is_up = |member: &Share| up.contains(&member.incarnation);
-        let still_serves = |member: &Share| {
-            let stands = self.stands(member.incarnation);
-            stands.caught_up >= owners.former_epoch() && stands.released < Some(owners.placed())
-        };
 
         let reads = spare(now().map(|owner| is_up(owner) && self.counts(owner, slot)));
         if self.are_former_owners_done(owners, slot) {
             return reads;
         }
-        let former_reads = spare(before().map(|owner| is_up(owner) && still_serves(owner)));
+        let former_reads = spare(before().map(|owner| is_up(owner) && self.still_serves(owners, owner)));
         let writes = spare(now().map(is_up)).min(spare(before().map(is_up)));
         reads.max(former_reads).min(writes)
     }

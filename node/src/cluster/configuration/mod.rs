@@ -314,8 +314,7 @@ impl ClusterConfig {
             }
         }
         if self.peers.len() > PEERS_LIMIT {
-            let members = self.configuration().map(Configuration::members).unwrap_or_default();
-            let members: BTreeSet<NodeId> = members.iter().map(|member| member.node.clone()).collect();
+            let members: BTreeSet<NodeId> = self.members().iter().map(|member| member.node.clone()).collect();
             self.peers.retain(|node, peer| peer.connected || members.contains(node));
         }
     }

@@ -9,8 +9,7 @@ use tokio::time::Instant;
 
 use super::blocker::DOWN_REPORT_DELAY;
 use super::{ClusterConfig, ConfigProgress};
-use crate::base::consistency::Consistency;
-use crate::base::consistency::Tally;
+use crate::base::consistency::{Consistency, Tally};
 use crate::cluster::placement::Share;
 
 /// How long a node may take to connect to a member that it knows only from the configuration.
@@ -37,12 +36,10 @@ impl ClusterConfig {
         {
             return None;
         }
-        let owners = self.owners.as_ref()?;
-        let members = owners.configuration().members();
-        let places = owners.now(slot);
-        let answered =
-            places.iter().filter(|place| self.responds(&members[usize::from(**place)], silent)).count();
-        Some(Tally { answered, needed: level.needed(places.len()), owners: places.len() })
+        let owners = self.owners.as_ref()?.of_slot(slot);
+        let count = owners.len();
+        let answered = owners.filter(|owner| self.responds(owner, silent)).count();
+        Some(Tally { answered, needed: level.needed(count), owners: count })
     }
 
     fn responds(&self, member: &Share, silent: &[u64]) -> bool {

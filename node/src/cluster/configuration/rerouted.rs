@@ -40,8 +40,7 @@ impl ClusterConfig {
             acknowledged.iter().filter(|(slot, by)| !self.tally_copies(level, *slot, by).is_reached())
         {
             let has_write = |node: &u64| *node == self.me.incarnation || by.contains_key(node);
-            let former =
-                owners.before(*slot).iter().map(|at| owners.former_members()[usize::from(*at)].incarnation);
+            let former = owners.former_of_slot(*slot).map(|owner| owner.incarnation);
             let holders = former.clone().filter(|node| has_write(node) && self.is_held_by(*slot, *node));
             if holders.clone().count() < Consistency::Quorum.needed(former.len()).max(1) {
                 return None;
@@ -77,8 +76,7 @@ impl ClusterConfig {
             return false;
         };
         let stays_with_a_holder = |slot: u16| {
-            let former =
-                owners.before(slot).iter().map(|at| owners.former_members()[usize::from(*at)].incarnation);
+            let former = owners.former_of_slot(slot).map(|owner| owner.incarnation);
             let majority = Consistency::Quorum.needed(former.len());
             former.filter(|node| write.holders.contains(node) && !self.owns(*node, slot)).count() < majority
         };
@@ -92,7 +90,6 @@ impl ClusterConfig {
 
     fn has_gained(&self, node: u64, slot: u16) -> bool {
         let Some(owners) = &self.owners else { return false };
-        let was_owner = |at: &u8| owners.former_members()[usize::from(*at)].incarnation == node;
-        self.owns(node, slot) && !owners.before(slot).iter().any(was_owner)
+        self.owns(node, slot) && !owners.former_of_slot(slot).any(|owner| owner.incarnation == node)
     }
 }

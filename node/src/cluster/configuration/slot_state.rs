@@ -1,6 +1,5 @@
 //! The slots that a node holds and serves, under the latest and the previous configuration.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -135,14 +134,8 @@ impl ClusterConfig {
     pub(crate) fn routes(&self) -> Option<Routes> {
         let owners = self.partial()?;
         let epoch = Some(owners.placed());
-        let takes_writes = |member: &Share| {
-            let incarnation = member.incarnation;
-            self.stands(incarnation).released < epoch
-                && self
-                    .peers
-                    .get(&member.node)
-                    .is_some_and(|peer| peer.connected && peer.share.incarnation == incarnation)
-        };
+        let takes_writes =
+            |member: &Share| self.stands(member.incarnation).released < epoch && self.is_connected(member);
         let former = owners.former_members().iter().map(takes_writes).collect();
         Some(Routes { owners: owners.clone(), former })
     }
@@ -150,25 +143,13 @@ impl ClusterConfig {
     /// Returns one representative slot for each combination of owners, former owners and suspension.
     pub(crate) fn representative_slots(&self) -> Vec<u16> {
         let Some(owners) = &self.owners else { return vec![0] };
-        let mut seen = BTreeSet::new();
-        owners
-            .slots()
-            .filter(|slot| {
-                seen.insert((
-                    owners.now(*slot),
-                    owners.before(*slot),
-                    owners.configuration().is_suspended(*slot),
-                ))
-            })
-            .collect()
+        owners.examples().collect()
     }
 
     /// Returns how many of these nodes own a slot.
     pub(crate) fn owners_among(&self, slot: u16, nodes: &[NodeId]) -> usize {
         let Some(owners) = &self.owners else { return 0 };
-        let members = owners.configuration().members();
-        let of_slot = owners.now(slot).iter().map(|owner| &members[usize::from(*owner)].node);
-        of_slot.filter(|owner| nodes.contains(owner)).count()
+        owners.of_slot(slot).filter(|owner| nodes.contains(&owner.node)).count()
     }
 
     /// Returns the minimum of [`owners_among`](Self::owners_among) over `slots`, or `None` if there are none. It
@@ -193,10 +174,8 @@ impl ClusterConfig {
 
     /// Whether an incarnation owns a slot by the latest configuration.
     pub(crate) fn owns(&self, incarnation: u64, slot: u16) -> bool {
-        self.owners.as_ref().is_some_and(|owners| {
-            let members = owners.configuration().members();
-            owners.now(slot).iter().any(|owner| members[usize::from(*owner)].incarnation == incarnation)
-        })
+        let Some(owners) = &self.owners else { return false };
+        owners.of_slot(slot).any(|owner| owner.incarnation == incarnation)
     }
 
     /// Whether an incarnation holds a slot, as far as this node knows: it owns it, or did before and has not released it.
@@ -207,9 +186,7 @@ impl ClusterConfig {
     /// Returns whether an incarnation owned a slot under the previous configuration and has not released it.
     fn still_holds(&self, slot: u16, incarnation: u64) -> bool {
         let Some(owners) = &self.owners else { return false };
-        let mut former =
-            owners.before(slot).iter().map(|owner| &owners.former_members()[usize::from(*owner)]);
-        former.any(|member| member.incarnation == incarnation)
+        owners.former_of_slot(slot).any(|member| member.incarnation == incarnation)
             && self.stands(incarnation).released < Some(owners.placed())
     }
 
@@ -217,12 +194,10 @@ impl ClusterConfig {
     /// writes that all others lack.
     pub(crate) fn has_unknown_holder(&self, slot: u16) -> bool {
         let Some(owners) = &self.owners else { return false };
-        let members = owners.configuration().members();
         let epoch = Some(owners.placed());
-        let now = owners.now(slot).iter().map(|owner| &members[usize::from(*owner)]);
-        let former = owners.before(slot).iter().map(|owner| &owners.former_members()[usize::from(*owner)]);
-        let former = former.filter(|member| self.stands(member.incarnation).released < epoch);
-        now.chain(former).any(|owner| {
+        let former =
+            owners.former_of_slot(slot).filter(|member| self.stands(member.incarnation).released < epoch);
+        owners.of_slot(slot).chain(former).any(|owner| {
             let is_here = owner.incarnation == self.me.incarnation || self.is_met(&owner.node);
             !is_here && !self.is_dead(owner) && !self.is_down(owner)
         })
@@ -235,26 +210,17 @@ impl ClusterConfig {
         let Some(owners) = self.owners.as_ref().filter(|owners| owners.is_partial() || self.is_lite()) else {
             return (Vec::new(), 0);
         };
-        let epoch = Some(owners.placed());
-        let is_here = |member: &&Share| {
-            let peer = self.peers.get(&member.node);
-            peer.is_some_and(|peer| peer.connected && peer.share.incarnation == member.incarnation)
-        };
-        let of = |owners: &[u8], members: &[Share]| -> Vec<Share> {
-            let owners = owners.iter().map(|owner| &members[usize::from(*owner)]);
-            owners.filter(is_here).cloned().collect()
-        };
-        let now = of(owners.now(slot), owners.configuration().members());
-        let (ready, others): (Vec<Share>, Vec<Share>) =
-            now.into_iter().partition(|member| self.counts(member, slot));
-        let former = of(owners.before(slot), owners.former_members()).into_iter().filter(|member| {
-            let stands = self.stands(member.incarnation);
-            stands.released < epoch && stands.caught_up >= owners.former_epoch()
-        });
+        let (ready, others): (Vec<&Share>, Vec<&Share>) = owners
+            .of_slot(slot)
+            .filter(|member| self.is_connected(member))
+            .partition(|member| self.counts(member, slot));
+        let former = owners
+            .former_of_slot(slot)
+            .filter(|member| self.is_connected(member) && self.still_serves(owners, member));
         let mut sources: Vec<NodeId> = Vec::new();
-        let add = |sources: &mut Vec<NodeId>, member: Share| {
+        let add = |sources: &mut Vec<NodeId>, member: &Share| {
             if !sources.contains(&member.node) {
-                sources.push(member.node);
+                sources.push(member.node.clone());
             }
         };
         ready.into_iter().chain(former).for_each(|member| add(&mut sources, member));
@@ -273,11 +239,7 @@ impl ClusterConfig {
         let others = (0..members.len()).map(|member| member as u8).filter(|member| !first.contains(member));
         let order = first.iter().copied().chain(others).map(|member| &members[usize::from(member)]);
         let is_here = |member: &&Share| {
-            let peer = self.peers.get(&member.node);
-            member.incarnation == self.me.incarnation
-                || peer.is_some_and(|peer| {
-                    peer.connected && peer.share.incarnation == member.incarnation && !self.is_down(member)
-                })
+            member.incarnation == self.me.incarnation || self.is_connected(member) && !self.is_down(member)
         };
         order.filter(is_here).map(|member| member.incarnation).collect()
     }
@@ -289,9 +251,20 @@ impl ClusterConfig {
 
     /// Whether a node is not connected, and has been down for this long.
     pub(super) fn is_down_for(&self, member: &Share, now: Instant, time: Duration) -> bool {
-        let peer = self.peers.get(&member.node);
         self.away.get(&member.incarnation).is_some_and(|since| now.saturating_duration_since(*since) >= time)
-            && !peer.is_some_and(|peer| peer.connected && peer.share.incarnation == member.incarnation)
+            && !self.is_connected(member)
+    }
+
+    /// Returns whether this very incarnation of a node is connected.
+    fn is_connected(&self, member: &Share) -> bool {
+        let peer = self.peers.get(&member.node);
+        peer.is_some_and(|peer| peer.connected && peer.share.incarnation == member.incarnation)
+    }
+
+    /// Returns whether a former member had caught up, and has not released its former slots.
+    pub(super) fn still_serves(&self, owners: &Owners, member: &Share) -> bool {
+        let stands = self.stands(member.incarnation);
+        stands.caught_up >= owners.former_epoch() && stands.released < Some(owners.placed())
     }
 
     /// Returns the slot owners, or `None` if every node holds everything.

@@ -168,14 +168,12 @@ impl ClusterConfig {
     fn counts_for_reads(&self, owners: &Owners, slot: u16, member: &Share, stands: Stands) -> bool {
         let epoch = owners.placed();
         let majority = Consistency::Quorum.needed(owners.now(slot).len());
-        let owned =
-            |former: &u8| owners.former_members()[usize::from(*former)].incarnation == member.incarnation;
         stands.caught_up >= Some(epoch)
             || owners.former_epoch().is_some_and(|former| {
                 former.generation == epoch.generation
                     && intersect_every_quorum(majority, owners.before(slot).len())
                     && stands.caught_up >= Some(former)
-                    && owners.before(slot).iter().any(owned)
+                    && owners.former_of_slot(slot).any(|owner| owner.incarnation == member.incarnation)
             })
     }
 
@@ -187,7 +185,7 @@ impl ClusterConfig {
                 || self.stands(member.incarnation).released >= Some(owners.placed())
                 || owners.configuration().is_suspended(slot) && self.is_missing(member.incarnation)
         };
-        let former = owners.before(slot).iter().map(|owner| &owners.former_members()[usize::from(*owner)]);
+        let former = owners.former_of_slot(slot);
         intersect_every_quorum(former.clone().filter(|owner| is_done(owner)).count(), former.len())
     }
 

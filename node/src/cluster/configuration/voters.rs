@@ -44,16 +44,12 @@ impl ClusterConfig {
         let select = |list: &[Share], test: &dyn Fn(&Share) -> bool| {
             Vec::from_iter(list.iter().filter(|member| test(member)).map(|member| member.incarnation))
         };
-        let still_serves = |member: &Share| {
-            let stands = self.stands(member.incarnation);
-            stands.caught_up >= owners.former_epoch() && stands.released < placed
-        };
         let sources = if owners.configuration().is_suspended(0) {
             Vec::new()
         } else {
             vec![
                 (select(members, &|member| self.counts(member, 0)), members.len() / 2 + 1),
-                (select(former, &still_serves), former.len() / 2 + 1),
+                (select(former, &|member| self.still_serves(owners, member)), former.len() / 2 + 1),
             ]
         };
         Voters {

@@ -19,7 +19,6 @@ pub use error::LockError;
 pub(crate) use image::Image;
 pub(crate) use machine::Machine;
 pub(crate) use prefixes::StrongPrefixes;
-pub(crate) use state::bucket_of;
-pub(crate) use state::{LeaseRange, Readings, STATE_BYTES_LIMIT, State};
+pub(crate) use state::{LeaseRange, Readings, STATE_BYTES_LIMIT, State, bucket_of};
 pub use status::{ClaimInfo, LockInfo, LockList, LockStatus, LockTable, LockUsage};
 pub(crate) use timers::with_margin;

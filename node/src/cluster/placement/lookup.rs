@@ -220,6 +220,18 @@ impl Owners {
         self.before.of(slot)
     }
 
+    /// Returns the members that own a slot, in rank order.
+    pub(crate) fn of_slot(&self, slot: u16) -> impl ExactSizeIterator<Item = &Share> + Clone {
+        let members = self.configuration.members();
+        self.now(slot).iter().map(move |at| &members[usize::from(*at)])
+    }
+
+    /// Returns the former members that owned a slot.
+    pub(crate) fn former_of_slot(&self, slot: u16) -> impl ExactSizeIterator<Item = &Share> + Clone {
+        let members = self.former_members();
+        self.before(slot).iter().map(move |at| &members[usize::from(*at)])
+    }
+
     /// Returns the slots that an incarnation owns.
     pub(crate) fn slots_of(&self, incarnation: u64) -> SlotSet {
         slots_of(&self.now, self.configuration.members(), incarnation)

@@ -38,8 +38,7 @@ pub use configuration::{
 pub(crate) use group::{
     Doubt, GroupRecord, HeritageId, LogPosition, Origin, Quiet, VOTERS_LIMIT, incarnations,
 };
-pub(crate) use lookup::OwnedRange;
-pub(crate) use lookup::Owners;
+pub(crate) use lookup::{OwnedRange, Owners};
 use rendezvous::{Field, Spread};
 pub use replicas::{Replicas, UnknownReplicas};
 pub(crate) use suspension::Suspension;
