@@ -1,8 +1,6 @@
 //! The handle through which the node sends requests and gossip to a connected peer and opens channels.
 
 use crate::bulk::{Bulk, unless_stalled};
-use crate::closing_window;
-use crate::codec;
 use crate::config::Limits;
 use crate::error::{FrameError, RequestError, RequestRefused, StreamError};
 use crate::frame::{Frame, LAYOUT_VERSION, MAX_BODY_BYTES};
@@ -12,6 +10,7 @@ use crate::lanes::{LANE_BODY_BYTES_MAX, Lanes};
 use crate::stats::{Counters, PathStats, Reason, add};
 use crate::stream::{FrameReceiver, FrameSender, StreamKind};
 use crate::tasks::Tasks;
+use crate::{closing_window, codec};
 use bytes::{BufMut, Bytes, BytesMut};
 use quinn::{Connection, VarInt};
 use std::fmt;

@@ -79,9 +79,7 @@ impl KeySignals {
     pub(crate) fn take(&self) -> Vec<(Bytes, Signal)> {
         std::mem::take(&mut self.queue.lock().ready)
     }
-}
 
-impl KeySignals {
     /// Holds back the expiries of a key's fields, and of its value within `ends_ms`, until [`resume`](Self::resume).
     pub(crate) fn defer(&self, key: &[u8], ends_ms: Range<u64>) {
         let deferral = Deferral { key: Bytes::copy_from_slice(key), ends_ms, signals: Vec::new() };

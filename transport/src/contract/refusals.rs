@@ -4,12 +4,11 @@
 use super::Network;
 use super::node::{Setup, TestNode, echo, eventually, key, node_id, start, start_as};
 use super::stranger::{Stranger, framed, protocol};
-use crate::PROTOCOL_VERSION;
-use crate::codec;
 use crate::config::Limits;
 use crate::error::DialError;
 use crate::hello::{PeerInfo, Refusal, RefusalCode, Reply};
 use crate::stats::Refused;
+use crate::{PROTOCOL_VERSION, codec};
 use std::time::Duration;
 
 /// Asserts that the node has counted exactly one refusal, with this reason. Waits first, because the refused

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::ClusterConfig;
-use crate::cluster::placement::{Configuration, Lineage, RingEpoch, Share};
+use crate::cluster::placement::{Lineage, RingEpoch, Share};
 
 /// The lease duration. It is counted from the request, on a clock that also runs while the machine is
 /// suspended.

@@ -6,8 +6,7 @@ use rumour_crdt::reconcile::Position;
 
 use crate::base::database::DATABASES;
 use crate::engine::Engine;
-use crate::protocols::reads::ExportPage;
-use crate::protocols::reads::{ListedPage, ScanScope};
+use crate::protocols::reads::{ExportPage, ListedPage, ScanScope};
 use crate::replica::error::CacheError;
 use crate::replica::store::{CURSORS_END, KeySelection};
 

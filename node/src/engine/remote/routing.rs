@@ -9,8 +9,7 @@ use crate::base::route::Route;
 use crate::engine::Engine;
 use crate::protocols::routing::RoutingService;
 use crate::replica::ChangeCause;
-use crate::replica::tracking::Notices;
-use crate::replica::tracking::Reason;
+use crate::replica::tracking::{Notices, Reason};
 
 impl Engine {
     pub(crate) fn routing(&self) -> &Arc<RoutingService> {

@@ -1,7 +1,6 @@
 //! The changes to the elements of a stream, whichever form the key has. Those to a draft cannot fail.
 
-use rumour_crdt::Selection;
-use rumour_crdt::{PayloadRef, Stream};
+use rumour_crdt::{PayloadRef, Selection, Stream};
 
 use crate::engine::Editor;
 use crate::engine::write::elements::Projection;

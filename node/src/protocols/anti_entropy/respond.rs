@@ -16,8 +16,7 @@ use crate::cluster::configuration::Common;
 use crate::cluster::slot::SLOTS;
 use crate::protocols::anti_entropy::messages::RepeatedState;
 use crate::replica::Replica;
-use crate::replica::store::EntrySender;
-use crate::replica::store::version_page;
+use crate::replica::store::{EntrySender, version_page};
 
 /// The outcome of handling a request.
 pub(crate) enum SyncAnswer {

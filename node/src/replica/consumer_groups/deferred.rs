@@ -5,8 +5,7 @@
 
 use rumour_crdt::{ActorId, Element, Hlc, Stamp, varint};
 
-use super::{Cursor, Group, Part};
-use super::{Name, Names};
+use super::{Cursor, Group, Name, Names, Part};
 
 /// The number of deferred cursors at which all are dropped. Those whose writes a crash has lost would stay forever.
 const DEFERRED_LIMIT: usize = 8;

@@ -1,7 +1,6 @@
 //! The names of a group's elements. They are replicated and saved, so they must stay readable.
 
-use rumour_crdt::ActorId;
-use rumour_crdt::{Stream, StreamId};
+use rumour_crdt::{ActorId, Stream, StreamId};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 

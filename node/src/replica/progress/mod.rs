@@ -63,8 +63,7 @@ pub(crate) use log::LogProgress;
 pub(crate) use marks::Mark;
 pub(crate) use merged_writes::Layer;
 pub(crate) use messages::{DeliveryReport, DeliveryRequest};
-pub(crate) use open_writes::LongWrite;
-pub(crate) use open_writes::{OpenWrite, OpenWrites};
+pub(crate) use open_writes::{LongWrite, OpenWrite, OpenWrites};
 pub(crate) use watermarks::{CollectedKey, OwnerTable, Transfer, later};
 
 /// One node's knowledge of replication. Its methods may be called under a shard's lock.

@@ -4,8 +4,7 @@ mod counters;
 
 use std::ops::Range;
 
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use rumour_crdt::{ActorId, Body, Contents, DeferredDots, Entry, Kind, Stamp, Tags, ValueEdits, ValueType};
 
 use super::elements::{ChangeRecord, Elements, Projection};

@@ -7,8 +7,7 @@ use super::executor::Executor;
 use crate::ports::redis::command::{Command, flag};
 use crate::ports::redis::config::ScriptLimits;
 use crate::ports::redis::protocol::Args;
-use crate::ports::redis::session::ShownVersion;
-use crate::ports::redis::session::{KeyLog, Session};
+use crate::ports::redis::session::{KeyLog, Session, ShownVersion};
 use crate::protocols::routing::JobKind;
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

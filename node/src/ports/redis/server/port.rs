@@ -14,8 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::connection::{self, Admitted};
 use crate::base::worker;
 use crate::ports::common::DoorTls;
-use crate::ports::redis::server_state::cluster_view::is_stopping;
-use crate::ports::redis::server_state::cluster_view::routes_by_default;
+use crate::ports::redis::server_state::cluster_view::{is_stopping, routes_by_default};
 use crate::ports::redis::server_state::{Client, RedisStats, ServerState};
 
 /// The pause after a failed accept. The usual cause is a lack of file descriptors, and some are soon freed.

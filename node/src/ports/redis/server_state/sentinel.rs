@@ -17,9 +17,7 @@ use crate::cluster::gossip::{Member, MemberState, RedisAddr};
 use crate::engine::Engine;
 use crate::ports::redis::acl::Users;
 use crate::ports::redis::config::MasterName;
-use crate::ports::redis::server_state::cluster_view::advertised_members;
-use crate::ports::redis::server_state::cluster_view::is_in_minority;
-use crate::ports::redis::server_state::cluster_view::is_stopping;
+use crate::ports::redis::server_state::cluster_view::{advertised_members, is_in_minority, is_stopping};
 use crate::protocols::peers::{Probe, Rpc};
 use crate::protocols::pubsub::{Audience, PublishedMessage, Subscribers};
 

@@ -9,11 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use rumour_transport::codec;
 
-use super::ShownVersion;
 use super::invalidations::Hold;
 use super::key_log::{KeyUse, KeyUses};
 use super::tracking::track_key;
-use super::{Session, TrackingMode};
+use super::{Session, ShownVersion, TrackingMode};
 use crate::engine::Access;
 use crate::replica::tracking::{Reason, Recipient};
 

@@ -5,10 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::ShownVersion;
 use super::invalidations::Invalidations;
 use super::messages::PUSHED_BYTES_LIMIT;
-use super::{ReplyMode, Session};
+use super::{ReplyMode, Session, ShownVersion};
 use crate::base::database::name_of;
 use crate::engine::Engine;
 use crate::ports::redis::protocol::{Protocol, Reply};

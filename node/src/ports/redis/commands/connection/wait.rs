@@ -10,8 +10,7 @@ use tokio::time::{Instant, sleep};
 use crate::ports::redis::commands::arguments::{integer, positive_count, timeout_ms};
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::server_state::Unblock;
-use crate::ports::redis::session::ask_for_holders;
-use crate::ports::redis::session::{DeferredReply, Session};
+use crate::ports::redis::session::{DeferredReply, Session, ask_for_holders};
 
 /// Defers the reply until enough members have the writes. In a transaction or a script, replies immediately
 /// with the number of members that have them now.

@@ -24,8 +24,7 @@ use crate::ports::redis::protocol::{
     Args, BufferLimits, BufferShare, CommandError, Parser, Protocol, Reply, UNCOUNTED_BYTES,
 };
 use crate::ports::redis::server_state::{Client, ServerState};
-use crate::protocols::forwarding::UPDATE_WAIT_LIMIT;
-use crate::protocols::forwarding::{COMMANDS_LIMIT, ForwardedOutcome, Outcomes, Work};
+use crate::protocols::forwarding::{COMMANDS_LIMIT, ForwardedOutcome, Outcomes, UPDATE_WAIT_LIMIT, Work};
 use crate::protocols::routing::{Job, JobResult};
 use crate::replica::error::CacheError;
 use crate::replica::state::limits::VALUE_BYTES_MAX;

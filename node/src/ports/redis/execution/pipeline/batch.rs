@@ -18,8 +18,7 @@ use crate::ports::redis::execution::executor::Executor;
 use crate::ports::redis::execution::pending_request::{PendingRequest, blind_writes};
 use crate::ports::redis::execution::plan::Plan;
 use crate::ports::redis::protocol::{Args, OwnedArgs, Parser};
-use crate::ports::redis::server_state::cluster_view;
-use crate::ports::redis::server_state::{InputDetails, RedisStats};
+use crate::ports::redis::server_state::{InputDetails, RedisStats, cluster_view};
 
 /// The size of the replies, in bytes, at which a batch ends. The last reply may exceed it.
 pub(super) const BATCH_BYTES_LIMIT: usize = 64 * 1024;
