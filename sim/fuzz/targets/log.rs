@@ -4,7 +4,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use rumour::fuzzing::{LOG_WRITER, log_frame, merge_log};
-use rumour_crdt::{Entry, WriteRecord};
+use rumour_crdt::{Entry, WriteRecord, varint};
 use rumour_fuzz::check_entries;
 
 /// Separates the parts of the input.
@@ -16,7 +16,8 @@ fuzz_target!(|input: &[u8]| {
     check_entries(&entries);
     // Each part is tried as a frame, as the records of a frame, and as a write to the same key as the other parts.
     let frames = parts().flat_map(|part| {
-        let length = [part.len() as u8 | 0x80, (part.len() >> 7) as u8];
+        let mut length = Vec::new();
+        varint::put(&mut length, part.len() as u64);
         [part.to_vec(), log_frame(part), log_frame(&[&[0, 1, b'k'][..], &length, part].concat())]
     });
     check_entries(&merge_log(frames.collect()));

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use bytes::{BufMut, Bytes, BytesMut};
 use h2::client::SendRequest;
+use rumour_crdt::varint;
 use tempfile::TempDir;
 
 use crate::shared::http::request;
@@ -71,22 +72,14 @@ pub(crate) struct Session {
     lease: u64,
 }
 
-fn put_number(message: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        message.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    message.push(number as u8);
-}
-
 /// Encodes a Protocol Buffers message whose first field is `text`, and whose second is `number` unless that is zero.
 fn message(text: &str, number: u64) -> Vec<u8> {
     let mut message = vec![0x0a];
-    put_number(&mut message, text.len() as u64);
+    varint::put(&mut message, text.len() as u64);
     message.extend_from_slice(text.as_bytes());
     if number > 0 {
         message.push(0x10);
-        put_number(&mut message, number);
+        varint::put(&mut message, number);
     }
     message
 }
@@ -100,9 +93,9 @@ impl Session {
         let (requests, connection) = h2::client::handshake(stream).await?;
         tokio::spawn(connection);
         let (mut session, mut grant) = (Self { requests, lease: LEASES.fetch_add(1, Relaxed) }, vec![0x08]);
-        put_number(&mut grant, LEASE_SECONDS);
+        varint::put(&mut grant, LEASE_SECONDS);
         grant.push(0x10);
-        put_number(&mut grant, session.lease);
+        varint::put(&mut grant, session.lease);
         session.call("etcdserverpb.Lease/LeaseGrant", &grant).await?;
         Ok(session)
     }

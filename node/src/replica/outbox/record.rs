@@ -1,6 +1,6 @@
 //! The records of a log. Each is a tag byte, a key and a payload. The last two follow their lengths in LEB128.
 
-use rumour_crdt::{ActorId, Entry, EntryRef, WriteRecord};
+use rumour_crdt::{ActorId, Entry, EntryRef, WriteRecord, varint};
 use rumour_transport::codec::{self, CodecError};
 
 /// The bits of a tag that hold the [`PayloadForm`].
@@ -89,12 +89,7 @@ impl<'a> LogRecord<'a> {
     pub(crate) fn put(self, to: &mut Vec<u8>) {
         to.push(self.tag);
         for part in [self.key, self.payload] {
-            let mut length = part.len();
-            while length >= 0x80 {
-                to.push(length as u8 | 0x80);
-                length >>= 7;
-            }
-            to.push(length as u8);
+            varint::put(to, part.len() as u64);
             to.extend_from_slice(part);
         }
     }
@@ -154,16 +149,8 @@ impl<'a> LogRecord<'a> {
 
 #[inline]
 fn take_part<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let mut length = 0;
-    // Four bytes hold any length that fits in a frame.
-    for shift in [0, 7, 14, 21] {
-        let byte = *bytes.split_off_first()?;
-        length |= usize::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return bytes.split_off(..length);
-        }
-    }
-    None
+    let length = usize::try_from(varint::try_take(bytes)?).ok()?;
+    bytes.split_off(..length)
 }
 
 /// The records in some bytes of a log, each with its offset.
