@@ -14,7 +14,7 @@ use bytes::Bytes;
 use openraft::async_runtime::{Instant as _, WatchReceiver};
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::raft::TransferLeaderRequest;
-use openraft::type_config::alias::StoredMembershipOf;
+use openraft::type_config::alias::{StoredMembershipOf, VoteOf};
 use openraft::{
     ChangeMembers, Config, EmptyNode, Precondition, Raft, RaftMetrics, ReadPolicy, Snapshot, SnapshotPolicy,
 };
@@ -35,7 +35,7 @@ pub(super) use wire::{Message, Response};
 
 openraft::declare_raft_types!(pub(super) Types: D = Command, R = Applied, Node = EmptyNode, AsyncRuntime = QuietRuntime);
 
-/// The library also gives up on a heartbeat after this time, so round trips between voters must be shorter.
+/// The time between heartbeats. The library sends a voter the next one only after the previous one has returned.
 const HEARTBEAT_MS: u64 = 250;
 /// A follower starts an election once the longer of these times and a random one between them have passed. The
 /// shorter is also the timeout of a vote.
@@ -114,7 +114,7 @@ impl Voter {
             enable_pre_vote: Some(true),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(log_entries.div_ceil(4)),
             max_in_snapshot_log_to_keep: log_entries,
-            backoff: "50ms 100ms 200ms ...250ms".to_owned(),
+            backoff: Some("50ms 100ms 200ms ...250ms".to_owned()),
             ..Config::default()
         };
         let config = Arc::new(config.validate().map_err(io::Error::other)?);
@@ -222,6 +222,10 @@ impl Voter {
         })
     }
 
+    fn own_vote(&self) -> VoteOf<Types> {
+        self.metrics(|metrics| metrics.vote)
+    }
+
     fn membership(&self) -> Arc<StoredMembershipOf<Types>> {
         self.metrics(|metrics| metrics.membership_config.clone())
     }
@@ -255,8 +259,9 @@ impl Voter {
     /// Makes exactly these nodes learners, apart from those that vote.
     pub(super) async fn teach(&self, nodes: &BTreeSet<u64>) -> Option<()> {
         let stored = self.membership();
-        let unwanted =
-            BTreeSet::from_iter(stored.membership().learner_ids().filter(|node| !nodes.contains(node)));
+        let unwanted = BTreeSet::from_iter(
+            stored.membership().non_write_voter_ids().filter(|node| !nodes.contains(node)),
+        );
         let new = nodes.iter().filter(|node| stored.get_node(node).is_none());
         let new = BTreeMap::from_iter(new.map(|node| (*node, EmptyNode {})));
         if !unwanted.is_empty() {
@@ -308,15 +313,21 @@ impl Voter {
     async fn respond(&self, message: Message) -> Option<Response> {
         Some(match message {
             Message::Append { append, can_commit } => {
-                let response = Response::of_append(&self.raft.append_entries(append.into_raft()).await.ok()?);
+                let request = append.into_raft();
+                let last = request.last_log_id();
+                let response = Response::of_append(&self.raft.append_entries(request).await.ok()?, last);
                 if can_commit && !matches!(response, Response::Vote(_)) {
                     self.progress.note();
                 }
                 response
             }
-            Message::Vote(candidacy) => Response::of_vote(&self.raft.vote(candidacy.into_raft()).await.ok()?),
+            Message::Vote(candidacy) => {
+                let request = candidacy.into_raft(self.own_vote());
+                Response::of_vote(&self.raft.vote(request).await.ok()?)
+            }
             Message::PreVote(candidacy) => {
-                Response::of_vote(&self.raft.pre_vote(candidacy.into_raft()).await.ok()?)
+                let request = candidacy.into_raft(self.own_vote());
+                Response::of_vote(&self.raft.pre_vote(request).await.ok()?)
             }
             Message::Transfer { vote, successor, last } => {
                 let request = TransferLeaderRequest::new(vote.into_raft(), successor, last.map(wire::log_id));

@@ -8,8 +8,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{EmptyNode, EntryPayload, RaftNetworkFactory, RaftNetworkV2};
@@ -123,25 +123,25 @@ impl RaftNetworkV2<Types> for Link {
         &mut self,
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         // The library suggests its heartbeat interval, which is too short for large entries.
         let bytes = request.entries.iter().map(|entry| match &entry.payload {
             EntryPayload::Normal(command) => command.bytes(),
             _ => 0,
         });
         let timeout = time_for(bytes.sum());
+        let previous = request.prev_log_id;
+        let last = request.last_log_id();
         let message = Message::Append { append: Append::of(request), can_commit: self.progress.is_recent() };
-        Ok(self.send(message, timeout).await?.into_append().ok_or_else(unexpected)?)
+        Ok(self.send(message, timeout).await?.into_append(previous, last).ok_or_else(unexpected)?)
     }
 
     fn stream_append<'s, S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static>(
         &'s mut self,
         requests: S,
         option: RPCOption,
-    ) -> BoxFuture<
-        's,
-        Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
-    > {
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
+    {
         stream_append_sequential(self, without_bare_commits(requests), option)
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use openraft::impls::leader_id_adv::LeaderId;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
 use openraft::{EmptyNode, Entry, EntryPayload, LogId, Membership};
 use serde::{Deserialize, Serialize};
@@ -139,7 +139,7 @@ impl Vote {
 
 impl Members {
     fn of(members: &Membership<u64, EmptyNode>) -> Self {
-        Self { sets: members.get_joint_config().clone(), learners: members.learner_ids().collect() }
+        Self { sets: members.get_joint_config().clone(), learners: members.non_write_voter_ids().collect() }
     }
 
     fn into_raft(self) -> Membership<u64, EmptyNode> {
@@ -188,15 +188,18 @@ impl Candidacy {
         Self {
             vote: Vote::of(request.vote),
             last: request.last_log_id.map(position),
-            is_transfer: request.leadership_transfer,
+            is_transfer: request.leadership_transfer_from.is_some(),
         }
     }
 
-    pub(super) fn into_raft(self) -> VoteRequest<Types> {
+    /// The library overrides a leader's lease only for a transfer by that leader, and the message does not name one.
+    /// A transfer therefore counts as coming from the leader in `own_vote`. This is safe, because no read relies on
+    /// the lease.
+    pub(super) fn into_raft(self, own_vote: VoteOf<Types>) -> VoteRequest<Types> {
         VoteRequest {
             vote: self.vote.into_raft(),
             last_log_id: self.last.map(log_id),
-            leadership_transfer: self.is_transfer,
+            leadership_transfer_from: self.is_transfer.then_some(own_vote),
         }
     }
 }
@@ -218,21 +221,29 @@ impl Meta {
 }
 
 impl Response {
-    pub(super) fn of_append(response: &AppendEntriesResponse<Types>) -> Self {
-        match *response {
-            AppendEntriesResponse::Success => Self::Accepted,
-            AppendEntriesResponse::PartialSuccess(last) => Self::AcceptedUpTo(last.map(position)),
-            AppendEntriesResponse::Conflict => Self::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => Self::Vote(Vote::of(vote)),
+    /// `last` is the last entry of the request, or the previous one if it has none.
+    pub(super) fn of_append(result: &AppendResult<Types>, last: Option<LogIdOf<Types>>) -> Self {
+        match result {
+            Ok(accepted) if *accepted == last => Self::Accepted,
+            Ok(accepted) => Self::AcceptedUpTo(accepted.map(position)),
+            // The message has no room for the hint, so the leader searches for the last common entry.
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::Vote(Vote::of(*vote)),
         }
     }
 
-    pub(super) fn into_append(self) -> Option<AppendEntriesResponse<Types>> {
+    /// Returns the result of the request with the entries after `previous` up to `last`, or `None` if this cannot be
+    /// its response.
+    pub(super) fn into_append(
+        self,
+        previous: Option<LogIdOf<Types>>,
+        last: Option<LogIdOf<Types>>,
+    ) -> Option<AppendResult<Types>> {
         Some(match self {
-            Self::Accepted => AppendEntriesResponse::Success,
-            Self::AcceptedUpTo(last) => AppendEntriesResponse::PartialSuccess(last.map(log_id)),
-            Self::Conflict => AppendEntriesResponse::Conflict,
-            Self::Vote(vote) => AppendEntriesResponse::HigherVote(vote.into_raft()),
+            Self::Accepted => Ok(last),
+            Self::AcceptedUpTo(accepted) => Ok(accepted.map(log_id)),
+            Self::Conflict => Err(AppendError::Conflict { log_id: previous?, hint: None }),
+            Self::Vote(vote) => Err(AppendError::HigherVote(vote.into_raft())),
             Self::Voted { .. } => return None,
         })
     }
