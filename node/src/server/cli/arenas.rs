@@ -21,12 +21,15 @@ pub(super) fn fit_to(limit_bytes: u64) {
     }
 }
 
-/// Returns `None` if the allocator's default suits the limit. A limit of 0 means none.
+/// Returns `None` for a limit of 0, which means none.
+///
+/// A large limit does not leave the choice to glibc, because glibc ignores a CPU quota and may count all cores of the
+/// host. `cores` never exceeds its count, so the result never exceeds its default.
 fn arenas_for(limit_bytes: u64, cores: u64) -> Option<i32> {
-    let arenas = limit_bytes.div_ceil(BYTES_PER_ARENA);
-    if arenas == 0 || arenas >= DEFAULT_ARENAS_PER_CORE * cores {
+    if limit_bytes == 0 {
         return None;
     }
+    let arenas = limit_bytes.div_ceil(BYTES_PER_ARENA).min(DEFAULT_ARENAS_PER_CORE * cores);
     i32::try_from(arenas).ok()
 }
 
@@ -46,10 +49,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_small_memory_limit_reduces_the_arenas() {
-        let arenas = [0, 4, 32, 200].map(|mebibytes: u64| arenas_for(mebibytes << 20, 2));
-        assert_eq!(arenas, [None, Some(1), Some(4), None]);
-        assert_eq!(arenas_for(200 << 20, 64), Some(25));
-        assert_eq!(arenas_for(u64::MAX, 64), None);
+    fn small_memory_limit_reduces_the_arenas() {
+        let arenas = [0, 4, 32, 200].map(|mebibytes: u64| arenas_for(mebibytes << 20, 64));
+        assert_eq!(arenas, [None, Some(1), Some(4), Some(25)]);
+    }
+
+    #[test]
+    fn arenas_are_limited_under_a_cpu_quota() {
+        // With a quota of one core on a host with 64, glibc would allow 512.
+        assert_eq!(arenas_for(200 << 20, 1), Some(8));
+        assert_eq!(arenas_for(u64::MAX, 2), Some(16));
     }
 }
