@@ -90,6 +90,7 @@ impl Clock {
 
     /// Issues a timestamp strictly later than any issued or observed so far, and no earlier than `wall_ms`
     /// (Unix milliseconds). Counter overflow carries into the milliseconds.
+    #[inline]
     pub fn tick(&mut self, wall_ms: u64) -> Hlc {
         self.tick_above(wall_ms, Hlc::ZERO)
     }
@@ -108,6 +109,7 @@ impl Clock {
     /// # Errors
     /// Returns [`FutureTime`] if `remote` is more than `max_ahead_ms` ahead of `wall_ms`. The clock is then
     /// unchanged, so that one wrong clock cannot drag the whole cluster into the future.
+    #[inline]
     pub fn observe(&mut self, remote: Hlc, wall_ms: u64, max_ahead_ms: u64) -> Result<(), FutureTime> {
         let ahead_ms = remote.millis().saturating_sub(wall_ms);
         if ahead_ms > max_ahead_ms {

@@ -10,7 +10,7 @@
 //! | identify a write | [`Minter`] mints a [`Stamp`]; its [`Dot`] identifies the write and its [`Hlc`] orders it |
 //! | hold a key's state | [`Entry`], a last-writer-wins register with expiry and tombstone |
 //! | keep a small entry in little memory | [`PackedEntry`] |
-//! | change such an entry in place, and replicate the change | [`Draft`], [`WriteRecord`] |
+//! | change such an entry in place, and replicate the change | [`Draft`], [`Splice`], [`WriteRecord`] |
 //! | check whether one state has seen another | [`VersionVector`] |
 //! | summarise a replica's keys | [`Cell`], a node of the Merkle tree, keyed with the cluster's [`DigestKey`] |
 //! | find out which keys differ between two replicas | [`reconcile`] |
@@ -62,9 +62,11 @@ pub use dots::DotSet;
 pub use entry::{
     Body, BrokenInvariant, Conflict, Difference, Draft, ENTRY_DOTS_LIMIT, Entry, EntryRef, Excerpt, Expiry,
     ExpiryPolicy, Header, MalformedEntry, MalformedRecord, Merged, PackedEntry, Parent, RECORD_BYTES_LIMIT,
-    Reconstruction, Scratch, Side, Sketch, SoleElement, SoleShare, SoleWriter, TAGS_LIMIT, Tags,
+    Reconstruction, Scratch, Side, Sketch, Splice, SplicedIncrement, SplicedPut, TAGS_LIMIT, Tags,
     UNCOMPRESSED_BYTES, UNPATCHED_BYTES, UnknownExpiryPolicy, ValueEdits, ValueRef, WriteRecord, Written,
 };
+#[allow(deprecated, reason = "the released names stay available")]
+pub use entry::{SoleElement, SoleShare, SoleWriter};
 pub use fields::borrowed::{ElementRef, PayloadRef};
 pub use fields::{
     DeferredDots, Field, FieldName, Fields, Index, Member, Met, Name, OwnedName, Payload, Put, Score,

@@ -106,6 +106,7 @@ impl Minter {
     /// `above`. Pass as `above` the newest stamp of the state being replaced
     /// ([`Entry::newest`](crate::Entry::newest)) or of the client's causal context. `wall_ms` is in Unix
     /// milliseconds.
+    #[inline]
     pub fn mint(&mut self, wall_ms: u64, above: Option<Stamp>) -> Stamp {
         self.mint_from(Hlc::from_parts(wall_ms, 0), above)
     }

@@ -45,21 +45,9 @@ pub fn write(number: u64, mut byte: impl FnMut(u8)) {
 
 /// Takes a number that [`put`] wrote from the front of `from`. Returns `None` if it is truncated, padded or longer
 /// than ten bytes.
-#[inline(always)]
+#[inline]
 pub fn try_take(from: &mut &[u8]) -> Option<u64> {
-    let bytes = *from;
-    if let [byte @ ..0x80, rest @ ..] = bytes {
-        *from = rest;
-        return Some(u64::from(*byte));
-    }
-    // The compiler inlines the decoder for 32 bits, but not the one for 64. It drops the high bits of a fifth byte.
-    if let Ok((number, rest)) = decode::u32(bytes)
-        && bytes.len() - rest.len() < 5
-    {
-        *from = rest;
-        return Some(u64::from(number));
-    }
-    let (number, rest) = decode::u64(bytes).ok()?;
+    let (number, rest) = decode::u64(from).ok()?;
     *from = rest;
     Some(number)
 }
@@ -68,10 +56,19 @@ pub fn try_take(from: &mut &[u8]) -> Option<u64> {
 /// returns 0.
 #[inline(always)]
 pub fn take(from: &mut &[u8]) -> u64 {
-    try_take(from).unwrap_or_else(|| {
-        *from = &[];
-        0
-    })
+    if let [byte @ ..0x80, rest @ ..] = *from {
+        *from = rest;
+        return u64::from(*byte);
+    }
+    let (number, len) = read_long(from);
+    *from = from.get(len..).unwrap_or_default();
+    number
+}
+
+/// Returns a number and its length. The caller's position stays in registers, because its address is not passed on.
+#[inline(never)]
+fn read_long(bytes: &[u8]) -> (u64, usize) {
+    decode::u64(bytes).map_or((0, bytes.len()), |(number, rest)| (number, bytes.len() - rest.len()))
 }
 
 /// Maps a two's-complement number to one that is small if the magnitude is small.

@@ -11,6 +11,7 @@ use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smallvec::SmallVec;
 
+use crate::packing::{Packer, Unpacker};
 use crate::{ActorId, Dot, Lattice};
 
 /// Maximum number of actors in a decoded vector. Longer vectors are rejected.
@@ -53,11 +54,13 @@ impl VersionVector {
     }
 
     /// Returns whether the write was seen. Sequence number 0 identifies no write and is always covered.
+    #[inline]
     pub fn covers(&self, dot: Dot) -> bool {
         self.get(dot.actor) >= dot.seq
     }
 
     /// Returns the highest sequence number seen from `actor`, or 0 if there is none.
+    #[inline]
     pub fn get(&self, actor: ActorId) -> u64 {
         self.iter().find(|dot| dot.actor == actor).map_or(0, |dot| dot.seq)
     }
@@ -118,6 +121,7 @@ impl VersionVector {
     }
 
     /// Iterates over the highest dot of each actor, most recent writer first.
+    #[inline]
     pub fn iter(&self) -> impl Iterator<Item = Dot> {
         let (one, list): (_, &[Dot]) = match &self.dots {
             Dots::One(actor, seq) => (Some(Dot { actor: *actor, seq: seq.get() }), &[]),
@@ -127,6 +131,7 @@ impl VersionVector {
     }
 
     /// Returns the number of actors.
+    #[inline]
     pub fn len(&self) -> usize {
         match &self.dots {
             Dots::One(..) => 1,
@@ -140,6 +145,7 @@ impl VersionVector {
     }
 
     /// Returns whether the vector equals the one made from `dot` alone.
+    #[inline]
     pub(crate) fn is_only(&self, dot: Dot) -> bool {
         match &self.dots {
             Dots::One(actor, seq) => *actor == dot.actor && seq.get() == dot.seq,
@@ -171,6 +177,18 @@ impl VersionVector {
         Self::from_list(self.iter().filter(|seen| *seen != dot).collect())
     }
 
+    /// Writes the [packed form](crate::PackedEntry).
+    pub(crate) fn pack(&self, to: &mut Packer<'_>) {
+        to.count(self.len());
+        self.iter().for_each(|dot| to.dot(dot));
+    }
+
+    /// Reads the packed form. The caller must validate a vector from another node.
+    pub(crate) fn unpack(from: &mut Unpacker<'_, '_>) -> Self {
+        let len = from.count();
+        Self::from_list((0..from.at_most(len)).map(|_| from.dot()).collect())
+    }
+
     /// Builds a vector from `list`, which must have distinct actors and non-zero sequence numbers.
     pub(crate) fn from_list(mut list: List) -> Self {
         let dots = match list.as_slice() {
@@ -197,16 +215,22 @@ impl From<&crdts::VClock<u64>> for VersionVector {
 
 impl From<Dot> for VersionVector {
     /// Creates a vector that covers one actor's writes up to `dot`.
-    fn from(dot: Dot) -> Self {
-        let mut vector = Self::new();
-        vector.insert(dot);
-        vector
+    #[inline]
+    fn from(Dot { actor, seq }: Dot) -> Self {
+        Self { dots: NonZeroU64::new(seq).map_or(Dots::Other(None), |seq| Dots::One(actor, seq)) }
     }
 }
 
 impl PartialEq for VersionVector {
+    #[inline]
     fn eq(&self, other: &Self) -> bool {
-        self.len() == other.len() && self.iter().all(|dot| other.get(dot.actor) == dot.seq)
+        match &self.dots {
+            Dots::One(actor, seq) => other.is_only(Dot { actor: *actor, seq: seq.get() }),
+            Dots::Other(None) => other.is_empty(),
+            Dots::Other(Some(list)) => {
+                list.len() == other.len() && list.iter().all(|dot| other.get(dot.actor) == dot.seq)
+            }
+        }
     }
 }
 

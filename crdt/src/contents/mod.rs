@@ -229,6 +229,7 @@ impl Contents {
     }
 
     /// Returns the fingerprint of contents whose counter or collection has the fingerprint `data`.
+    #[inline]
     pub(crate) fn fingerprint_of(kind: Kind, data: u64) -> u64 {
         xxh3_64_with_seed(&data.to_le_bytes(), kind as u64)
     }

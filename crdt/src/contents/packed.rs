@@ -38,7 +38,7 @@ impl Contents {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn unpack_latest(kind: Kind, from: &mut Unpacker<'_, '_>) -> Stamp {
         if kind == Kind::String { from.base.stamp() } else { from.stamp() }
     }

@@ -6,6 +6,7 @@
 //! overflows.
 
 mod packed;
+pub(crate) mod plain;
 mod spent;
 
 use std::ops::RangeInclusive;
@@ -360,7 +361,7 @@ impl Counter {
 
 /// Hashes a share's actor and the sequence numbers of its first increment, its latest one and its reset.
 #[inline]
-pub(crate) fn share_fingerprint(words: [u64; 4], seed: u64) -> u64 {
+fn share_fingerprint(words: [u64; 4], seed: u64) -> u64 {
     xxh3_64_with_seed(words.map(u64::to_le_bytes).as_flattened(), seed)
 }
 

@@ -1,5 +1,6 @@
 //! The [packed form](crate::PackedEntry) of a counter.
 
+use super::plain::PlainShare;
 use super::{ActorSum, Cleared, Counter, Sum};
 use crate::Dot;
 use crate::packing::{Packer, Unpacker};
@@ -8,7 +9,7 @@ use crate::varint::{unzigzag, zigzag};
 /// Maximum number of shares in a packed counter, because every change encodes all of them.
 const SHARES_LIMIT: usize = 32;
 /// Flag in the number of shares: some share has a float or was cleared, so all of them have those parts.
-const DETAILED: usize = 1;
+pub(super) const DETAILED: usize = 1;
 
 impl Counter {
     pub(crate) fn may_pack(&self) -> bool {
@@ -21,16 +22,15 @@ impl Counter {
             self.shares.iter().any(|share| share.cleared.is_some() || share.sum.float.to_bits() != 0);
         to.count(self.shares.len() << 1 | usize::from(is_detailed));
         for share in &self.shares {
-            to.dot(Dot { actor: share.actor, seq: share.last });
-            to.number(share.last.wrapping_sub(share.birth));
-            to.time(share.born);
-            share.sum.pack(is_detailed, to)?;
+            let last = Dot { actor: share.actor, seq: share.last };
+            let sum = share.sum.integer.try_into().ok()?;
+            PlainShare { last, birth: share.birth, born: share.born, sum }.pack(to);
             if is_detailed {
+                to.float(share.sum.float);
                 to.count(usize::from(share.cleared.is_some()));
             }
             if let Some(cleared) = &share.cleared {
-                to.seq(cleared.last);
-                cleared.sum.pack(true, to)?;
+                cleared.pack(to)?;
             }
         }
         Some(())
@@ -52,13 +52,10 @@ impl Counter {
         self.forget();
         self.shares.reserve_exact(shares);
         for _ in 0..shares {
-            let Dot { actor, seq: last } = from.dot();
-            let birth = last.wrapping_sub(from.number());
-            let born = from.time();
-            let sum = Sum::unpack(is_detailed, from);
-            let cleared = (is_detailed && from.count() > 0)
-                .then(|| Box::new(Cleared { last: from.seq(), sum: Sum::unpack(true, from) }));
-            self.shares.push(ActorSum { actor, birth, born, last, sum, cleared });
+            let PlainShare { last, birth, born, sum } = PlainShare::unpack(from);
+            let sum = Sum { integer: sum.into(), float: if is_detailed { from.float() } else { 0.0 } };
+            let cleared = (is_detailed && from.count() > 0).then(|| Cleared::unpack(from));
+            self.shares.push(ActorSum { actor: last.actor, birth, born, last: last.seq, sum, cleared });
         }
     }
 
@@ -69,17 +66,18 @@ impl Counter {
     }
 }
 
-impl Sum {
-    fn pack(self, with_float: bool, to: &mut Packer<'_>) -> Option<()> {
-        to.number(zigzag(i64::try_from(self.integer).ok()?.cast_unsigned()));
-        if with_float {
-            to.float(self.float);
-        }
+impl Cleared {
+    /// Returns `None` if the sum needs more than 64 bits.
+    fn pack(&self, to: &mut Packer<'_>) -> Option<()> {
+        to.seq(self.last);
+        to.number(zigzag(i64::try_from(self.sum.integer).ok()?.cast_unsigned()));
+        to.float(self.sum.float);
         Some(())
     }
 
-    fn unpack(with_float: bool, from: &mut Unpacker<'_, '_>) -> Self {
+    fn unpack(from: &mut Unpacker<'_, '_>) -> Box<Self> {
+        let last = from.seq();
         let integer = unzigzag(from.number()).cast_signed().into();
-        Self { integer, float: if with_float { from.float() } else { 0.0 } }
+        Box::new(Self { last, sum: Sum { integer, float: from.float() } })
     }
 }

@@ -20,7 +20,7 @@ pub(super) const HEADER_FLAGS: u64 = EXPIRES | EXPIRY_CHANGED | HAS_EPOCH | VALU
 
 /// A borrowed [`Entry`] without its contributions. It cannot represent tags, compression, competing expiries or an
 /// expiry that was applied.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header<'a> {
     pub(super) stamp: Stamp,
     pub(super) seen: VersionVector,
@@ -41,7 +41,7 @@ pub(super) fn kind_of(flags: u64) -> Option<Kind> {
 }
 
 /// Reads the flags and the expiry time that [`Header::pack_flags`] wrote.
-#[inline]
+#[inline(always)]
 pub(super) fn unpack_flags(from: &mut &[u8]) -> (u64, Option<u64>) {
     let flags = varint::take(from);
     (flags, (flags & EXPIRES != 0).then(|| varint::take(from)))
@@ -125,6 +125,7 @@ impl<'a> Header<'a> {
     }
 
     /// Returns [`Entry::version`], given the fingerprint of the contents.
+    #[inline]
     pub(super) fn version(&self, contributed: u64) -> u64 {
         fingerprint_of(self.stamp, self.newest()).wrapping_add(contributed).max(1)
     }
@@ -212,17 +213,13 @@ impl<'a> Header<'a> {
     }
 
     /// Validates the header of an entry from another node, whose contents have the type `kind`.
+    #[inline]
     pub(super) fn check(&self, kind: Option<Kind>) -> Result<(), &'static str> {
         let of_nothing = self.stamp == Stamp::ZERO && kind.is_some() && self.value.is_none();
         if self.stamp.seq == 0 && !of_nothing {
             return Err("its epoch has sequence number zero");
         }
-        let is_first_of_actor =
-            |dot: Dot| self.seen.iter().filter(|seen| seen.actor == dot.actor).count() == 1;
-        if self.seen.len() > ENTRY_DOTS_LIMIT
-            || !self.seen.covers(self.stamp.dot())
-            || !self.seen.iter().all(|dot| dot.seq > 0 && is_first_of_actor(dot))
-        {
+        if !self.seen.is_only(self.stamp.dot()) && !self.has_valid_vector() {
             return Err("its version vector is inconsistent");
         }
         let is_in_order = self.expiry_stamp.is_none_or(|stamp| stamp.seq > 0 && stamp > self.stamp);
@@ -237,8 +234,16 @@ impl<'a> Header<'a> {
         Ok(())
     }
 
+    fn has_valid_vector(&self) -> bool {
+        let is_first_of_actor =
+            |dot: Dot| self.seen.iter().filter(|seen| seen.actor == dot.actor).count() == 1;
+        self.seen.len() <= ENTRY_DOTS_LIMIT
+            && self.seen.covers(self.stamp.dot())
+            && self.seen.iter().all(|dot| dot.seq > 0 && is_first_of_actor(dot))
+    }
+
     /// Writes this header's flags together with `others`, and the expiry time.
-    #[inline]
+    #[inline(always)]
     pub(super) fn pack_flags(&self, out: &mut Vec<u8>, others: u64) {
         let flag = |flag, is_set| if is_set { flag } else { 0 };
         let flags = flag(EXPIRES, self.expires_at_ms.is_some())
@@ -246,33 +251,35 @@ impl<'a> Header<'a> {
             | flag(HAS_EPOCH, self.stamp != Stamp::ZERO)
             | flag(VALUE, self.value.is_some())
             | flag(HAS_VECTOR, !self.seen.is_only(self.stamp.dot()));
-        varint::put(out, flags | others);
-        self.expires_at_ms.into_iter().for_each(|at_ms| varint::put(out, at_ms));
+        self.repack_flags(out, flags | others);
+    }
+
+    /// Like [`pack_flags`](Self::pack_flags), given the flags with which this header was unpacked.
+    #[inline(always)]
+    pub(super) fn repack_flags(&self, out: &mut Vec<u8>, flags: u64) {
+        varint::put(out, flags);
+        if let Some(at_ms) = self.expires_at_ms {
+            varint::put(out, at_ms);
+        }
     }
 
     /// Writes the parts that follow the base stamp.
-    #[inline]
+    #[inline(always)]
     pub(super) fn pack(&self, to: &mut Packer<'_>) {
         if self.stamp != Stamp::ZERO {
             to.stamp(self.stamp);
         }
         if !self.seen.is_only(self.stamp.dot()) {
-            to.count(self.seen.len());
-            self.seen.iter().for_each(|dot| to.dot(dot));
+            self.seen.pack(to);
         }
         self.expiry_stamp.into_iter().for_each(|stamp| to.stamp(stamp));
         self.value.into_iter().for_each(|value| to.bytes(value));
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn unpack(flags: u64, expires_at_ms: Option<u64>, from: &mut Unpacker<'a, '_>) -> Self {
         let stamp = if flags & HAS_EPOCH != 0 { from.stamp() } else { Stamp::ZERO };
-        let seen = if flags & HAS_VECTOR != 0 {
-            let len = from.count();
-            VersionVector::from_list((0..from.at_most(len)).map(|_| from.dot()).collect())
-        } else {
-            VersionVector::from(stamp.dot())
-        };
+        let seen = if flags & HAS_VECTOR != 0 { VersionVector::unpack(from) } else { stamp.dot().into() };
         let expiry_stamp = (flags & EXPIRY_CHANGED != 0).then(|| from.stamp());
         Self { stamp, seen, value: (flags & VALUE != 0).then(|| from.bytes()), expires_at_ms, expiry_stamp }
     }

@@ -110,20 +110,16 @@ impl Entry {
     /// whether the vector changed.
     fn merge_seen(&mut self, other: &Self, order: Ordering) -> bool {
         let epochs_differ = self.stamp != other.stamp;
-        let theirs = if epochs_differ { other.seen_with_contents() } else { other.seen.clone() };
-        if order.is_ge() && theirs.iter().all(|dot| self.seen.covers(dot)) {
+        let is_loser = order.is_lt();
+        let (winner, loser) = if is_loser { (other, &*self) } else { (&*self, other) };
+        let lost = if epochs_differ { loser.seen_with_contents() } else { loser.seen.clone() };
+        if !is_loser && lost.iter().all(|dot| self.seen.covers(dot)) {
             return false;
         }
-        let ours = if epochs_differ && order.is_lt() { self.seen_with_contents() } else { self.seen.clone() };
-        let (winner, winner_stamp, loser, loser_stamp) = if order.is_lt() {
-            (other.seen.clone(), other.stamp, ours, self.stamp)
-        } else {
-            (ours, self.stamp, theirs, other.stamp)
-        };
-        let mut seen = winner;
-        debug_assert!(seen.covers(winner_stamp.dot()), "a vector covers its own stamp");
-        seen.insert_after_front(loser_stamp.dot());
-        seen.join(&loser);
+        let mut seen = winner.seen.clone();
+        debug_assert!(seen.covers(winner.stamp.dot()), "a vector covers its own stamp");
+        seen.insert_after_front(loser.stamp.dot());
+        seen.join(&lost);
         seen.prune(ENTRY_DOTS_LIMIT);
         mem::replace(&mut self.seen, seen) != self.seen
     }

@@ -19,7 +19,7 @@ mod parts;
 mod patch;
 mod read;
 mod sketch;
-mod sole;
+mod splice;
 mod tags;
 #[cfg(test)]
 mod tests;
@@ -42,7 +42,9 @@ pub use header::Header;
 pub use merge::BrokenInvariant;
 pub use packed::PackedEntry;
 pub use patch::{UNPATCHED_BYTES, ValueEdits};
-pub use sole::{SoleElement, SoleShare, SoleWriter};
+#[allow(deprecated, reason = "the released names stay available")]
+pub use splice::{SoleElement, SoleShare, SoleWriter};
+pub use splice::{Splice, SplicedIncrement, SplicedPut};
 pub use tags::{Parent, TAGS_LIMIT, Tags};
 pub use wire::{EntryRef, MalformedEntry, ValueRef};
 pub use write_record::{MalformedRecord, RECORD_BYTES_LIMIT, WriteRecord};
@@ -121,6 +123,7 @@ impl Marks {
 /// Sentinel for no expiry. As a timestamp it would be 500 million years in the future.
 const NEVER: u64 = u64::MAX;
 
+#[inline]
 fn fingerprint_of(value: Stamp, expiry: Stamp) -> u64 {
     let words =
         [value.time.bits(), value.actor.get(), value.seq, expiry.time.bits(), expiry.actor.get(), expiry.seq];
@@ -295,6 +298,7 @@ impl Entry {
 
     /// Returns the [`version`](Self::version) of a register whose value and expiry were both written at
     /// `stamp`.
+    #[inline]
     pub fn version_written(stamp: Stamp) -> u64 {
         fingerprint_of(stamp, stamp).max(1)
     }

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use super::header::{self, HAS_EPOCH, Header, VALUE};
 use super::{Body, Entry};
 use crate::fields::borrowed::string_of;
-use crate::fields::splice::PackedFields;
+use crate::fields::packed_fields::PackedFields;
 use crate::packing::{Base, Packer, Unpacker};
 use crate::{ActorId, Contents, Counter, ElementRef, Hlc, Kind, Stamp};
 
@@ -66,6 +66,29 @@ impl Metadata {
     pub(super) fn of(contents: &Contents) -> Self {
         Self { unbroken_since: contents.unbroken_since(), doubted_since: contents.doubted_since() }
     }
+
+    #[inline(always)]
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.doubted_since.is_some()
+    }
+
+    /// Writes nothing for the default, whose entry lacks `HAS_METADATA`.
+    #[inline(always)]
+    pub(super) fn pack(&self, to: &mut Packer<'_>) {
+        if *self != Self::default() {
+            to.number(self.unbroken_since);
+            to.count(usize::from(self.is_in_doubt()));
+            self.doubted_since.into_iter().for_each(|since| to.time(since));
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn unpack(flags: u64, from: &mut Unpacker<'_, '_>) -> Self {
+        if flags & HAS_METADATA == 0 {
+            return Self::default();
+        }
+        Self { unbroken_since: from.number(), doubted_since: (from.count() > 0).then(|| from.time()) }
+    }
 }
 
 /// Appends a packed entry whose contents `contents` writes. `flags` has the type and what else the header and the
@@ -85,13 +108,9 @@ pub(super) fn pack(
     let base_at = out.len();
     let mut to = Packer { out, base };
     header.pack(&mut to);
-    if has_metadata {
-        to.number(metadata.unbroken_since);
-        to.count(usize::from(metadata.doubted_since.is_some()));
-        metadata.doubted_since.into_iter().for_each(|since| to.time(since));
-    }
+    metadata.pack(&mut to);
     contents(&mut to)?;
-    to.insert_base(base_at, |base, out| base.pack(out, intern))
+    to.insert_base(base_at, intern)
 }
 
 impl Entry {
@@ -171,7 +190,7 @@ impl<'a> PackedEntry<'a> {
             return Stamp::ZERO;
         }
         let mut rest = self.rest;
-        let base = Base::unpack(&mut rest, actor);
+        let (base, _) = Base::unpack(&mut rest, actor);
         Unpacker { rest, base: &base }.stamp()
     }
 
@@ -232,14 +251,10 @@ impl<'a> PackedEntry<'a> {
         read: impl FnOnce(Header<'a>, Metadata, &mut Unpacker<'a, '_>) -> R,
     ) -> R {
         let mut rest = self.rest;
-        let base = Base::unpack(&mut rest, actor);
+        let (base, _) = Base::unpack(&mut rest, actor);
         let mut from = Unpacker { rest, base: &base };
         let header = Header::unpack(self.flags, self.expires_at_ms, &mut from);
-        let metadata = if self.has(HAS_METADATA) {
-            Metadata { unbroken_since: from.number(), doubted_since: (from.count() > 0).then(|| from.time()) }
-        } else {
-            Metadata::default()
-        };
+        let metadata = Metadata::unpack(self.flags, &mut from);
         read(header, metadata, &mut from)
     }
 

@@ -39,7 +39,7 @@ pub(super) const END: u8 = 0;
 
 // The parts that an element has.
 pub(super) const PUT: usize = 1;
-const SHARES: usize = 2;
+pub(super) const SHARES: usize = 2;
 /// The name is left empty, because it is the position at one end of a list that a stamp gives. That is the stamp of the
 /// put. Without a put, the stamp follows.
 const AT_HEAD: usize = 4;
@@ -197,14 +197,14 @@ impl<'a> WriteRecord<'a> {
         opened.header.into_entry(contents)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn open(&self) -> Opened<'a> {
         Opened::new(self.bytes, self.newest.actor)
     }
 }
 
 impl<'a> Opened<'a> {
-    #[inline]
+    #[inline(always)]
     fn new(mut bytes: &'a [u8], writer: ActorId) -> Self {
         let (flags, expires_at_ms) = header::unpack_flags(&mut bytes);
         let base = Base::decode(&mut bytes, writer);
@@ -221,7 +221,7 @@ impl<'a> Opened<'a> {
 
     /// Returns a reader of the contributions, if there are any.
     #[inline]
-    fn contributions(&self) -> Option<Unpacker<'a, '_>> {
+    pub(super) fn contributions(&self) -> Option<Unpacker<'a, '_>> {
         (self.kind.is_some() && self.flags & ONLY_EXPIRY == 0)
             .then_some(Unpacker { rest: self.rest, base: &self.base })
     }
@@ -267,42 +267,51 @@ impl<'a> Opened<'a> {
 }
 
 fn check_collection(kind: Kind, from: &mut Unpacker<'_, '_>) -> Result<(), &'static str> {
-    let ranges = from.rest;
-    let base = from.base;
+    let mut ranges = SmallVec::<[(Dot, u64); 4]>::new();
+    read_ranges(from, |first, last| ranges.push((first, last)));
     let mut checked = Ok(());
-    read_ranges(from, |first, last| {
-        if first.seq == 0 || last < first.seq {
-            checked = Err("a range of dots is empty");
-        }
-    });
-    // A position is not among the record's bytes, so the names are copied.
-    let mut bytes = SmallVec::<[u8; 128]>::new();
-    let mut names = SmallVec::<[(u64, Range<usize>); 4]>::new();
+    if ranges.iter().any(|(first, last)| first.seq == 0 || *last < first.seq) {
+        checked = Err("a range of dots is empty");
+    }
+    let elements = from.rest;
+    let mut count = 0;
     read_elements(kind, from, |change| {
-        // Merging an element twice would remove its later put if the record is repeated.
-        let hash = xxh3_64(change.name);
-        let is_repeated =
-            names.iter().any(|(other, name)| *other == hash && bytes[name.clone()] == *change.name);
-        if names.len() == ELEMENTS_LIMIT || is_repeated {
-            checked = Err("it has too many elements, or lists one twice");
-            return;
+        count += 1;
+        if !change.counter.is_empty() {
+            checked = checked.and(change.counter.check());
         }
-        names.push((hash, bytes.len()..bytes.len() + change.name.len()));
-        bytes.extend_from_slice(change.name);
-        checked = checked.and(change.counter.check());
         let Some((stamp, value)) = change.put else { return };
-        let dot = stamp.dot();
-        let mut is_seen = false;
-        read_ranges(&mut Unpacker { rest: ranges, base }, |first, last| {
-            is_seen |= first.actor == dot.actor && (first.seq..=last).contains(&dot.seq);
-        });
+        let is_seen = ranges
+            .iter()
+            .any(|(first, last)| first.actor == stamp.actor && (first.seq..=*last).contains(&stamp.seq));
         if !is_seen {
             checked = Err("a put is missing from the seen dots");
         } else if matches!(value, PayloadRef::Score(score) if score.is_nan()) {
             checked = Err("a score is not a number");
         }
     });
+    // Merging an element twice would remove its later put if the record is repeated.
+    if count > ELEMENTS_LIMIT
+        || count > 1 && repeats_a_name(kind, &mut Unpacker { rest: elements, base: from.base })
+    {
+        return Err("it has too many elements, or lists one twice");
+    }
     checked
+}
+
+fn repeats_a_name(kind: Kind, from: &mut Unpacker<'_, '_>) -> bool {
+    // A position is not among the record's bytes, so the names are copied.
+    let mut bytes = SmallVec::<[u8; 128]>::new();
+    let mut names = SmallVec::<[(u64, Range<usize>); 8]>::new();
+    let mut is_repeated = false;
+    read_elements(kind, from, |change| {
+        let hash = xxh3_64(change.name);
+        is_repeated |=
+            names.iter().any(|(other, name)| *other == hash && bytes[name.clone()] == *change.name);
+        names.push((hash, bytes.len()..bytes.len() + change.name.len()));
+        bytes.extend_from_slice(change.name);
+    });
+    is_repeated
 }
 
 #[inline]
@@ -379,7 +388,7 @@ pub(super) fn write_element(
 
 /// Appends a record. `base` must start from a stamp of the writer. `data` writes the shares, or the ranges and
 /// the elements.
-#[inline]
+#[inline(always)]
 pub(super) fn write(
     out: &mut Vec<u8>,
     header: &Header<'_>,
@@ -392,16 +401,15 @@ pub(super) fn write(
         header::kind_flags(Some(*kind)) | only_expiry | if *is_whole { WHOLE } else { 0 }
     });
     header.pack_flags(out, flags);
-    let base_at = out.len();
-    let mut to = Packer { out, base };
-    header.pack(&mut to);
-    if let Some(Contributions { latest, .. }) = contributions.filter(|_| flags & ONLY_EXPIRY == 0) {
-        to.stamp(latest);
-        data(&mut to)?;
-    }
-    to.out.push(END);
-    to.insert_base(base_at, Base::encode);
-    Some(())
+    base.encode_before(out, |to| {
+        header.pack(to);
+        if let Some(Contributions { latest, .. }) = contributions.filter(|_| flags & ONLY_EXPIRY == 0) {
+            to.stamp(latest);
+            data(to)?;
+        }
+        to.out.push(END);
+        Some(())
+    })
 }
 
 impl Entry {

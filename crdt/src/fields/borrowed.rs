@@ -43,6 +43,7 @@ impl<'a> PayloadRef<'a> {
         if let Self::Score(score) = self { score } else { 0.0 }
     }
 
+    #[inline]
     fn bytes(self) -> &'a [u8] {
         if let Self::Bytes(bytes) = self { bytes } else { &[] }
     }
@@ -99,6 +100,7 @@ impl<'a> ElementRef<'a> {
     }
 
     /// Returns the [text](Self::text) without copying it, unless the field was incremented.
+    #[inline]
     pub fn plain_text(&self) -> Option<&'a [u8]> {
         self.put.filter(|_| self.sum.is_none()).map(PayloadRef::bytes)
     }
@@ -107,10 +109,13 @@ impl<'a> ElementRef<'a> {
     /// [text](Self::text).
     pub fn counted_integer(&self) -> Option<i64> {
         let sum = self.sum?.to_i64()?;
-        let Some(put) = self.put else { return Some(sum) };
-        let written: i64 = std::str::from_utf8(put.bytes()).ok()?.parse().ok()?;
-        written.checked_add(sum)
+        self.put.map_or(Some(0), integer_of)?.checked_add(sum)
     }
+}
+
+/// Returns the value of a field's put if it is an integer.
+pub(super) fn integer_of(put: PayloadRef<'_>) -> Option<i64> {
+    std::str::from_utf8(put.bytes()).ok()?.parse().ok()
 }
 
 /// Returns a written value plus its increments as text, or `None` if there is neither.

@@ -8,6 +8,7 @@
 pub(crate) mod borrowed;
 mod compact;
 mod deferred_dots;
+pub(crate) mod element_site;
 mod field;
 pub(crate) mod in_place;
 mod increments;
@@ -17,6 +18,7 @@ mod member;
 mod merge;
 mod name;
 mod packed;
+pub(crate) mod packed_fields;
 mod payload;
 mod positions;
 mod ranges;
@@ -24,7 +26,6 @@ mod read;
 mod removal;
 mod small;
 mod spent;
-pub(crate) mod splice;
 mod table;
 #[cfg(test)]
 mod tests;

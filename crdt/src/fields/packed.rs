@@ -191,7 +191,7 @@ impl Totals {
         self.sum = self.sum.wrapping_sub(before.sum).wrapping_add(after.sum);
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn pack(&self, to: &mut Packer<'_>) {
         for total in [self.visible, self.counted, self.heap, self.len] {
             to.count(total);
@@ -202,7 +202,7 @@ impl Totals {
         to.word(self.sum);
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn unpack(from: &mut Unpacker<'_, '_>) -> Self {
         let visible = from.count();
         let counted = from.count();

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::packed::PackedPayload;
-use super::splice::SOLE_PUT;
+use super::packed_fields::ONLY_PUT;
 use super::{Field, FieldName, Member, Payload};
 use crate::packing::{Base, Packer, Unpacker};
 
@@ -137,7 +137,7 @@ impl<P: Payload> Small<P> {
     pub(super) fn member_at(&self, place: usize) -> Option<Member<'_, P>> {
         if let Element::Packed(span, decoded) = self.elements.get(place)? {
             let source = source_of(self.source.as_ref());
-            if source.open(*span).count() == SOLE_PUT {
+            if source.open(*span).count() == ONLY_PUT {
                 return Some(Member::of_put(PackedPut { source, span: *span, decoded }));
             }
         }

@@ -51,6 +51,7 @@ impl DigestKey {
     }
 
     /// Returns the keyed 64-bit xxh3 hash of a key.
+    #[inline]
     pub fn key_hash(&self, key: &[u8]) -> u64 {
         xxh3_64_with_secret_input(key, &self.secret)
     }
@@ -70,16 +71,19 @@ impl fmt::Debug for DigestKey {
 
 impl Cell {
     /// Adds a key at a version ([`Entry::version`](crate::Entry::version)).
+    #[inline]
     pub fn insert(&mut self, key: &DigestKey, key_hash: u64, version: u64) {
         *self += Self::of(key, key_hash, version);
     }
 
     /// Removes a key at the version at which it was inserted.
+    #[inline]
     pub fn remove(&mut self, key: &DigestKey, key_hash: u64, version: u64) {
         *self -= Self::of(key, key_hash, version);
     }
 
     /// Moves a key from the version at which it was inserted to another.
+    #[inline]
     pub fn replace(&mut self, key: &DigestKey, key_hash: u64, old_version: u64, new_version: u64) {
         self.remove(key, key_hash, old_version);
         self.insert(key, key_hash, new_version);
@@ -96,12 +100,14 @@ impl Cell {
         [self.count, self.versions, self.checks].into_iter().fold(mix(!salt), |hash, part| mix(hash ^ part))
     }
 
+    #[inline]
     fn of(key: &DigestKey, key_hash: u64, version: u64) -> Self {
         Self { count: 1, versions: version, checks: key.entry_hash(key_hash, version) }
     }
 }
 
 impl AddAssign for Cell {
+    #[inline]
     fn add_assign(&mut self, other: Self) {
         self.count = self.count.wrapping_add(other.count);
         self.versions = self.versions.wrapping_add(other.versions);
@@ -110,6 +116,7 @@ impl AddAssign for Cell {
 }
 
 impl SubAssign for Cell {
+    #[inline]
     fn sub_assign(&mut self, other: Self) {
         self.count = self.count.wrapping_sub(other.count);
         self.versions = self.versions.wrapping_sub(other.versions);

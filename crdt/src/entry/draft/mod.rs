@@ -11,7 +11,7 @@ use super::packed::{self, INVISIBLE, Metadata, SPENT_SHARES, VALUE_BYTES_LIMIT};
 use super::{Entry, PackedEntry};
 use crate::fields::borrowed::string_of;
 use crate::fields::in_place::{Effect, Operation};
-use crate::fields::splice::{Buffers, PackedFields};
+use crate::fields::packed_fields::{Buffers, PackedFields};
 use crate::packing::Base;
 use crate::{ActorId, Contents, Counter, Data, DotSet, ElementRef, Kind, List, Stamp, Stream, VersionVector};
 use write::Recording;
@@ -157,6 +157,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns [`Entry::is_visible`].
+    #[inline]
     pub fn is_visible(&self) -> bool {
         self.header.value.is_some()
             || match &self.form {
@@ -180,6 +181,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns [`Entry::payload_bytes`] of a draft [of an entry](Self::of_entry). Any other draft is small.
+    #[inline]
     pub fn large_bytes(&self) -> Option<usize> {
         if let Form::Entry(entry) = &self.form { Some(entry.payload_bytes()) } else { None }
     }

@@ -176,6 +176,56 @@ fn collections_with_one_writer_change_in_one_pass_as_entries_do() {
     }
 }
 
+/// All replicas write in turn, each time one element. A splice must serve them all, and not only the latest writer.
+#[test]
+fn keys_with_several_writers_change_in_one_pass_as_entries_do() {
+    let put = Change::Put(3);
+    let add = Change::Add(Amount::Integer(-70));
+    for (kind, change) in
+        [(Kind::String, add), (Kind::Map, add), (Kind::Map, put), (Kind::Set, put), (Kind::SortedSet, put)]
+    {
+        let write = |at: usize, name: usize| {
+            Step::Write(at % REPLICAS, Write::Contribute(kind, vec![(name as u8, change)]))
+        };
+        let mut steps =
+            vec![write(0, 0), Step::Settle, Step::Write(1, Write::Expire(Some(1_000_000))), Step::Settle];
+        for round in 0..40 {
+            // The writes of a round are concurrent, and those of different elements do not conflict.
+            steps.extend((0..REPLICAS).map(|at| write(at + round, at)));
+            steps.extend([
+                Step::Deliver(round % REPLICAS, 1, true),
+                Step::Settle,
+                Step::Wait(round as u64 % 2),
+            ]);
+        }
+        let mut coverage = Coverage::default();
+        run(&steps, (kind, 0), &mut coverage);
+        let [writes, merges] = coverage.shortcuts;
+        assert!(
+            writes >= 110 && merges >= 220,
+            "{kind}, {change:?}: {writes} of 122 writes, {merges} merges"
+        );
+    }
+}
+
+/// Each write changes one element, among expiries, removals and reordered messages.
+#[test]
+fn random_writes_of_one_element_change_in_one_pass_as_entries_do() {
+    for kind in [Kind::String, Kind::Set, Kind::Map, Kind::SortedSet] {
+        let (mut coverage, mut runner) = (Coverage::default(), TestRunner::deterministic());
+        for _ in 0..60 {
+            let mut steps = history(kind, 2).new_tree(&mut runner).expect("nothing is filtered").current();
+            for step in &mut steps {
+                if let Step::Write(_, Write::Contribute(_, changes)) = step {
+                    changes.truncate(1);
+                }
+            }
+            run(&steps, (kind, 0), &mut coverage);
+        }
+        assert!(coverage.shortcuts.iter().all(|count| *count > 30), "{kind}: {:?}", coverage.shortcuts);
+    }
+}
+
 /// The collections start just below and well above the limit of the packed form.
 #[test]
 fn large_collections_change_in_place_as_entries_do() {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rumour_crdt::{
     ActorId, Amount, Contents, Data, Draft, Entry, Fields, Kind, Lattice, Merged, Minter, Origin,
-    PackedEntry, Payload, PayloadRef, Score, Scratch, SoleWriter, Stamp, WriteRecord,
+    PackedEntry, Payload, PayloadRef, Score, Scratch, Splice, Stamp, WriteRecord,
 };
 
 use crate::packed::assert_same;
@@ -12,7 +12,7 @@ use crate::packed::assert_same;
 const UNBROKEN_SINCE: u64 = 2;
 static VALUE: [u8; 900] = [b'7'; 900];
 
-type Shortcut<'a> = dyn FnMut(&SoleWriter<'_>, &mut Vec<u8>) -> Option<u64> + 'a;
+type Shortcut<'a> = dyn FnMut(&Splice<'_>, &mut Vec<u8>) -> Option<u64> + 'a;
 
 #[derive(Clone, Debug)]
 pub(super) enum Write {
@@ -109,6 +109,14 @@ fn has_element(entry: &Entry, name: u8) -> bool {
     is_found
 }
 
+/// Returns the value of a counter, or of a field of a map.
+fn text_of(entry: &Entry, field: Option<&[u8]>) -> Option<Bytes> {
+    match field {
+        Some(name) => entry.map()?.get(name, 0).map(rumour_crdt::Field::text),
+        None => entry.live_value(0),
+    }
+}
+
 fn intern(actors: &mut Vec<ActorId>, actor: ActorId) -> Option<u16> {
     let number = actors.iter().position(|known| *known == actor).unwrap_or(actors.len());
     actors.extend((number == actors.len()).then_some(actor));
@@ -174,7 +182,7 @@ impl Replica {
         };
         let sent = delta.map_or_else(|| after.clone(), |delta| after.with_contents(delta));
         let (mut out, mut recorded) = (Vec::new(), None);
-        let stored = self.rewrite(text.as_bytes(), |draft, text| {
+        let mut stored = self.rewrite(text.as_bytes(), |draft, text| {
             draft.start_recording();
             match write {
                 Write::Set(_, ttl_ms) => {
@@ -203,20 +211,36 @@ impl Replica {
                 has_record.then(|| (sent.clone(), sent.stamp(), sent.newest(), sent.is_delta()))
             );
         }
-        if let (Write::Contribute(kind, _), [((name, Change::Put(number)), stamp)]) = (write, &changes[..]) {
-            let put = self.shortcut(&mut |key, packed| {
-                let (name, value) = ([*name], payload(*kind, *number));
-                let element = key.element(&name, value).filter(|it| it.is_continued_by(writer))?;
-                assert_eq!(Some(element.newest()), held.as_ref().map(Entry::newest));
-                assert_eq!(element.is_new(), !has_element(visible?, name[0]));
+        if let (Write::Contribute(kind, _), [((name, change), stamp)]) = (write, &changes[..]) {
+            let name = [*name];
+            let spliced = self.shortcut(&mut |key, packed| {
                 assert_eq!(
-                    element.record(*stamp, &mut out).map(|record| record.to_entry()),
-                    Some(sent.clone())
+                    Some((key.epoch(), key.newest())),
+                    held.as_ref().map(|it| (it.stamp(), it.newest()))
                 );
-                Some(element.advance(*stamp, packed))
+                let (record, version) = match (*change, *kind) {
+                    (Change::Put(number), Kind::Set | Kind::SortedSet | Kind::Map) => {
+                        let put = key.put(writer, &name, payload(*kind, number))?;
+                        assert_eq!(put.is_new(), !has_element(visible?, name[0]));
+                        (put.record(*stamp, &mut out), put.pack(*stamp, packed))
+                    }
+                    (_, Kind::String) | (Change::Add(_), _) => {
+                        let Amount::Integer(by) = change.amount() else { return None };
+                        let field = (*kind != Kind::String).then_some(&name[..]);
+                        let increment = key.increment(writer, field, by)?;
+                        assert_eq!(Some(increment.value().to_string().into()), text_of(&after, field));
+                        (increment.record(*stamp, &mut out), increment.pack(*stamp, packed))
+                    }
+                    _ => return None,
+                };
+                assert_eq!(record.map(|record| record.to_entry()), Some(sent.clone()));
+                Some(version)
             });
-            put.iter().for_each(|(stored, version)| self.assert_holds_version(stored, *version, &after));
-            self.shortcuts[0] += usize::from(put.is_some());
+            spliced.iter().for_each(|(stored, version)| self.assert_holds_version(stored, *version, &after));
+            self.shortcuts[0] += usize::from(spliced.is_some());
+            // The next changes start from the spliced bytes, which may differ from those of the draft.
+            stored.iter().for_each(|stored| self.assert_holds(stored, &after));
+            stored = spliced.map(|(stored, _)| stored).or(stored);
         }
         self.adopt(after, stored);
         Some((sent, is_in_place))
@@ -256,20 +280,18 @@ impl Replica {
         let (after, expected) = self.merge_generally(&entry, now_ms);
         assert_eq!(merged.as_ref(), Some(&expected));
         self.assert_holds(&stored, &after);
-        if let Some((stored, version)) = shortcut {
-            assert_eq!(expected, Merged { changed: true, ..Merged::default() });
-            self.assert_holds_version(&stored, version, &after);
-            self.shortcuts[1] += 1;
-        }
-        Some((stored, expected))
+        let Some((spliced, version)) = shortcut else { return Some((stored, expected)) };
+        assert_eq!(expected, Merged { changed: true, ..Merged::default() });
+        self.assert_holds_version(&spliced, version, &after);
+        self.shortcuts[1] += 1;
+        Some((spliced, expected))
     }
 
     /// Applies a change in one pass to a copy of the stored state. Returns the copy and its version.
     fn shortcut(&self, change: &mut Shortcut<'_>) -> Option<(Stored, u64)> {
-        let (Stored::Packed(bytes), Some(held)) = (&self.stored, &self.oracle) else { return None };
+        let Stored::Packed(bytes) = &self.stored else { return None };
         let (actor, mut packed) = (|at: u16| self.actors[usize::from(at)], Vec::new());
-        let version =
-            change(&SoleWriter::open(&PackedEntry::new(bytes), held.version(), &actor)?, &mut packed)?;
+        let version = change(&Splice::open(&PackedEntry::new(bytes), &actor)?, &mut packed)?;
         Some((Stored::Packed(packed), version))
     }
 

@@ -1,4 +1,6 @@
-//! Checks that the shortcut for a counter with one writer gives the bytes that an entry does.
+//! Checks that a splice of a counter with one writer gives the bytes that an entry does, also through its former interface.
+
+#![allow(deprecated, reason = "the released names must keep working")]
 
 use rumour_crdt::{
     ActorId, Amount, Contents, Data, Entry, Kind, Lattice, Minter, Origin, PackedEntry, SoleWriter, Stamp,

@@ -6,6 +6,7 @@
 use rumour_crdt::{ActorId, Draft, Entry, Hlc, Merged, Stamp, Tags, WriteRecord};
 
 use super::apply::Located;
+use super::layout::prefetch::prefetch_flush_bound;
 use super::layout::record::{Authorship, SmallRecord, VALUE_BYTES_LIMIT};
 use super::layout::shard::{Shard, Target};
 use super::{SLOTS_PER_SHARD, Store};
@@ -44,7 +45,7 @@ impl<'a> InPlaceChange for RecordMerge<'a> {
             return None;
         }
         let has_merged = |write| self.store.progress.has_merged(self.slot, write);
-        held.advance(|key, out| key.merge(record, self.now_ms, &has_merged, out))
+        held.splice(|key, out| Some((key.merge(record, self.now_ms, &has_merged, out)?, record.newest())))
     }
 
     #[inline]
@@ -137,6 +138,7 @@ impl Store {
     ) -> bool {
         let target = Target { slot: slot % SLOTS_PER_SHARD, hash, key };
         let by = Authorship { writer, floor: self.floor_time() };
+        prefetch_flush_bound(shard, target.slot);
         let rewritten = shard.rewrite(&self.digest_key, target, now_ms, |record, version, actors| {
             if self.invalidations.is_unswept()
                 && record.is_live()
@@ -144,8 +146,8 @@ impl Store {
             {
                 return None;
             }
-            let advanced = record.as_small(actors).and_then(|small| change.try_shortcut(small, input));
-            advanced.or_else(|| {
+            let new_version = record.as_small(actors, by).and_then(|small| change.try_shortcut(small, input));
+            new_version.or_else(|| {
                 record.rewrite(key, version, by, actors, input, &mut |draft, input| {
                     change.try_draft(draft, input)
                 })

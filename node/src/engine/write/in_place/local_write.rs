@@ -1,6 +1,6 @@
 //! Makes one local write in place, by a shortcut or through a draft, and encodes its record for the other owners.
 
-use rumour_crdt::{Draft, Hlc, PayloadRef, SoleWriter, Stamp, WriteRecord};
+use rumour_crdt::{Draft, Hlc, PayloadRef, Splice, Stamp, WriteRecord};
 
 use super::RECORD;
 use crate::engine::Engine;
@@ -9,11 +9,11 @@ use crate::replica::Replica;
 use crate::replica::outbox::OutboundChange;
 use crate::replica::store::{InPlaceChange, Rewrite, SmallRecord};
 
-/// A write that needs no draft if the key is small and only this node has written it.
+/// A write that needs no draft if the key is small, and this node has written it before.
 #[derive(Clone, Copy)]
 pub(super) enum Shortcut<'a> {
     Set { expires_at_ms: Option<u64> },
-    Add(i64),
+    Add { field: Option<&'a [u8]>, by: i64 },
     Put { field: &'a [u8], value: &'a [u8] },
 }
 
@@ -92,9 +92,9 @@ impl InPlaceChange for LocalWrite<'_, '_> {
             Shortcut::Set { expires_at_ms } => {
                 record.overwrite(value, expires_at_ms, |held| self.set(held, value, expires_at_ms))
             }
-            Shortcut::Add(by) => record.advance(|held, packed| self.add(held, by, packed)),
+            Shortcut::Add { field, by } => record.splice(|held, packed| self.add(held, field, by, packed)),
             Shortcut::Put { field, value } => {
-                record.advance(|held, packed| self.put(held, field, value, packed))
+                record.splice(|held, packed| self.put(held, field, value, packed))
             }
         }
     }
@@ -135,31 +135,33 @@ impl LocalWrite<'_, '_> {
     }
 
     #[inline]
-    fn add(&mut self, held: &SoleWriter<'_>, by: i64, packed: &mut Vec<u8>) -> Option<u64> {
-        let share = held.share().filter(|share| share.is_continued_by(self.replica.store.actor()))?;
-        let total = share.total().checked_add(by)?;
-        let stamp = self.mint(share.newest());
-        self.outcome = Rewritten::ByShortcut(total);
-        self.record = self.out.take().and_then(|out| share.record(stamp, total, out));
-        Some(share.advance(stamp, total, packed))
+    fn add(
+        &mut self,
+        held: &Splice<'_>,
+        field: Option<&[u8]>,
+        by: i64,
+        packed: &mut Vec<u8>,
+    ) -> Option<(u64, Stamp)> {
+        let increment = held.increment(self.replica.store.actor(), field, by)?;
+        let stamp = self.mint(held.newest());
+        self.outcome = Rewritten::ByShortcut(increment.value());
+        self.record = self.out.take().and_then(|out| increment.record(stamp, out));
+        Some((increment.pack(stamp, packed), stamp))
     }
 
     #[inline]
     fn put(
         &mut self,
-        held: &SoleWriter<'_>,
+        held: &Splice<'_>,
         field: &[u8],
         value: &[u8],
         packed: &mut Vec<u8>,
-    ) -> Option<u64> {
-        let put = held.element(field, PayloadRef::Bytes(value))?;
-        if !put.is_continued_by(self.replica.store.actor()) {
-            return None;
-        }
-        let stamp = self.mint(put.newest());
+    ) -> Option<(u64, Stamp)> {
+        let put = held.put(self.replica.store.actor(), field, PayloadRef::Bytes(value))?;
+        let stamp = self.mint(held.newest());
         self.outcome = Rewritten::ByShortcut(put.is_new().into());
         self.record = self.out.take().and_then(|out| put.record(stamp, out));
-        Some(put.advance(stamp, packed))
+        Some((put.pack(stamp, packed), stamp))
     }
 
     #[inline]

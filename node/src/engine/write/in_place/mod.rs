@@ -83,12 +83,29 @@ impl Engine {
         Ok(reply.unwrap_or_else(|| unreachable!("an edit that succeeds has run")))
     }
 
-    /// Like an [edit](Self::edit) that calls [`Editor::add`], and faster for a counter that only this node writes.
+    /// Like an [edit](Self::edit) that calls [`Editor::add`], and faster.
     pub(crate) fn add(&self, key: &[u8], edit: Edit, by: i64) -> Result<i64, CacheError> {
-        self.edit_by_shortcut(key, edit, &Shortcut::Add(by), |counter| counter.add(by))
+        self.edit_by_shortcut(key, edit, &Shortcut::Add { field: None, by }, |counter| counter.add(by))?
     }
 
-    /// Like an [edit](Self::edit) that calls [`Editor::put`], and faster for a small map that only this node writes.
+    /// Like an [edit](Self::edit) that calls `change`, and faster for a small map. `change` must add `by` to the
+    /// integer in `field`, and return the sum.
+    pub(crate) fn add_to_field<E>(
+        &self,
+        key: &[u8],
+        field: &[u8],
+        by: i64,
+        change: impl Fn(&mut Editor<'_, '_>) -> Result<i64, E>,
+    ) -> Result<Result<i64, E>, CacheError> {
+        self.edit_by_shortcut(
+            key,
+            Edit::one(Kind::Map, field.len()),
+            &Shortcut::Add { field: Some(field), by },
+            change,
+        )
+    }
+
+    /// Like an [edit](Self::edit) that calls [`Editor::put`], and faster for a small map.
     /// A long value is not copied if it is also given as `shared`.
     pub(crate) fn put_field(
         &self,
@@ -104,25 +121,23 @@ impl Engine {
                 Some(shared) => map.put_shared(field, shared)?,
                 None => map.put(field, PayloadRef::Bytes(value))?,
             };
-            Ok(is_new.into())
-        })?;
+            Ok::<_, CacheError>(is_new.into())
+        })??;
         Ok(added == 1)
     }
 
     /// Makes an edit by its shortcut, or else by calling `change`.
     #[inline]
-    fn edit_by_shortcut(
+    fn edit_by_shortcut<E>(
         &self,
         key: &[u8],
         edit: Edit,
         shortcut: &Shortcut<'_>,
-        change: impl Fn(&mut Editor<'_, '_>) -> Result<i64, CacheError>,
-    ) -> Result<i64, CacheError> {
+        change: impl Fn(&mut Editor<'_, '_>) -> Result<i64, E>,
+    ) -> Result<Result<i64, E>, CacheError> {
         let mut edited = None;
-        match self.run_edit(key, edit, Some(shortcut), &mut |editor| edited = Some(change(editor)))? {
-            Some(result) => Ok(result),
-            None => edited.unwrap_or_else(|| unreachable!("an edit that succeeds has run")),
-        }
+        let result = self.run_edit(key, edit, Some(shortcut), &mut |editor| edited = Some(change(editor)))?;
+        Ok(result.map(Ok).or(edited).unwrap_or_else(|| unreachable!("an edit that succeeds has run")))
     }
 
     /// The non-generic body of [`edit`](Self::edit), so that it is compiled only once. Returns the result of the

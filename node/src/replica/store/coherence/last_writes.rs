@@ -10,15 +10,19 @@ use crate::replica::progress::ANY_WRITER;
 #[derive(Debug, Clone, Default)]
 pub(in crate::replica::store) struct LastWrites(SmallVec<[(ActorId, Hlc); 1]>);
 
-impl FromIterator<(ActorId, Hlc)> for LastWrites {
-    fn from_iter<I: IntoIterator<Item = (ActorId, Hlc)>>(writes: I) -> Self {
-        Self(writes.into_iter().collect())
-    }
-}
-
 impl LastWrites {
     pub(in crate::replica::store) fn as_slice(&self) -> &[(ActorId, Hlc)] {
         &self.0
+    }
+
+    pub(in crate::replica::store) fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    /// Restores a write that was listed before.
+    #[inline]
+    pub(in crate::replica::store) fn push(&mut self, writer: ActorId, time: Hlc) {
+        self.0.push((writer, time));
     }
 
     /// Records a change. Writes up to `floor` are confirmed everywhere, so they are dropped to save space.
@@ -27,6 +31,7 @@ impl LastWrites {
     }
 
     /// Like [`note`](Self::note), given the entry's epoch and its newest stamp.
+    #[inline]
     pub(in crate::replica::store) fn note_stamps(
         &mut self,
         writer: ActorId,

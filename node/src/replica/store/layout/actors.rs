@@ -17,10 +17,15 @@ pub(in crate::replica::store) struct Actors {
 
 impl Actors {
     /// Returns the number of an actor, assigning one if needed. Returns `None` once all numbers are taken.
+    #[inline]
     pub(in crate::replica::store) fn intern(&mut self, id: ActorId) -> Option<u16> {
-        if let Some(number) = self.ids.iter().take(INLINE).position(|known| *known == id) {
-            return Some(number as u16);
+        match self.ids.iter().take(INLINE).position(|known| *known == id) {
+            Some(number) => Some(number as u16),
+            None => self.intern_in_table(id),
         }
+    }
+
+    fn intern_in_table(&mut self, id: ActorId) -> Option<u16> {
         // Actor ids are random numbers already.
         let hash = id.get();
         if let Some(number) = self.numbers.find(hash, |number| self.ids[usize::from(*number)] == id) {

@@ -172,6 +172,12 @@ pub(in crate::replica::store) fn prefetch_ghost(shard: &Shard, hash: u64) {
     shard.usage().ghosts.addr(hash).into_iter().for_each(fetch);
 }
 
+/// Prefetches the bound that a write to a slot raises at its end. Reads do not need it, so no batch prefetches it.
+#[inline]
+pub(in crate::replica::store) fn prefetch_flush_bound(shard: &Shard, slot: usize) {
+    fetch(std::ptr::from_ref(&shard.flush_bounds[slot]).addr());
+}
+
 /// Prefetches the cache line at this address, which need not be valid.
 #[cfg(all(target_arch = "x86_64", not(miri)))]
 #[allow(unsafe_code, reason = "pipelines of 64 take a third less time with it")]

@@ -11,7 +11,7 @@ use crate::replica::error::CacheError;
 pub(crate) fn hincrby(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let field = name(args.at(2))?;
     let by = integer(args.at(3))?;
-    let total = session.engine.edit(args.at(1), Edit::one(Kind::Map, field.len()), |map| {
+    let total = session.engine.add_to_field(args.at(1), field, by, |map| {
         let present = map.integer(field, parse_i64).ok_or(CommandError::HashNotAnInteger)?;
         let total = present.checked_add(by).ok_or(CacheError::Overflow)?;
         map.check_room_for([(field, 0)].into_iter())?;

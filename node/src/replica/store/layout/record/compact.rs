@@ -149,29 +149,28 @@ impl Compact {
     }
 
     /// Copies an encoded record, into this one's allocation if that has about the right size.
+    #[inline]
     pub(super) fn assign(&mut self, bytes: &[u8]) {
         if allocated(self.len()) == allocated(bytes.len()) {
-            self.replace_from(0, bytes);
+            self.resized(bytes.len()).copy_from_slice(bytes);
         } else {
             self.0 = bytes.into();
         }
     }
 
-    /// Replaces all that follows the key.
-    pub(super) fn assign_after_key(&mut self, bytes: &[u8]) {
-        self.replace_from(self.len() - self.split().1.len(), bytes);
+    /// Changes the record's length, and returns its bytes. Those that fit stay as they are.
+    #[inline(always)]
+    pub(super) fn resized(&mut self, len: usize) -> &mut [u8] {
+        if self.len() != len {
+            self.reallocate(len);
+        }
+        &mut self.0
     }
 
-    #[inline]
-    fn replace_from(&mut self, start: usize, bytes: &[u8]) {
-        if self.len() == start + bytes.len() {
-            return self.0[start..].copy_from_slice(bytes);
-        }
-        // Stamps often change a record's length by a byte, for which the allocator rarely has to move it.
+    fn reallocate(&mut self, len: usize) {
         let mut record = std::mem::take(&mut self.0).into_vec();
-        record.truncate(start);
-        record.reserve_exact(bytes.len());
-        record.extend_from_slice(bytes);
+        record.reserve_exact(len.saturating_sub(record.len()));
+        record.resize(len, 0);
         self.0 = record.into_boxed_slice();
     }
 
@@ -217,12 +216,19 @@ impl Compact {
         Entry::from_parts(stamp(&parts, actors), further(&parts, actors), body, parts.expires_at_ms)
     }
 
+    #[inline(always)]
     pub(super) fn key(&self) -> &[u8] {
         self.split().0
     }
 
+    /// Returns the offset of the bytes after the key.
+    #[inline(always)]
+    pub(super) fn key_end(&self) -> usize {
+        self.len() - self.split().1.len()
+    }
+
     /// Returns the key and the bytes after it.
-    #[inline]
+    #[inline(always)]
     fn split(&self) -> (&[u8], &[u8]) {
         let mut rest = &self.0[KEY..];
         let key = varint::take(&mut rest) as usize;

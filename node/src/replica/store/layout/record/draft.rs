@@ -1,11 +1,11 @@
-//! Opens a record of any form as a [`Draft`], and stores the result.
+//! Opens a record of any form as a [`Draft`], or a packed one as a [`Splice`], and stores the result.
 
 use std::cell::RefCell;
 
-use rumour_crdt::{ActorId, Draft, Entry, Hlc, Scratch, SoleWriter, Stamp};
+use rumour_crdt::{ActorId, Draft, Entry, Hlc, Scratch, Splice, Stamp};
 
 use super::compact::Compact;
-use super::packed::Packed;
+use super::packed::{Head, Packed};
 use super::{Record, Whole};
 use crate::replica::store::coherence::last_writes::LastWrites;
 use crate::replica::store::layout::actors::Actors;
@@ -13,12 +13,13 @@ use crate::replica::store::layout::actors::Actors;
 /// A change to a draft, which returns whether the draft covers it. It is passed the input that the draft may borrow.
 pub(crate) type Rewrite<'a, I> = dyn for<'d> FnMut(&mut Draft<'d>, &'d I) -> bool + 'a;
 
-/// A compact record. If its key has had one writer, the most common changes have a shortcut that needs no draft.
+/// A compact record. The most common changes have a shortcut that needs no draft.
 ///
 /// Each method returns the new version, or changes nothing and returns `None`.
 pub(crate) struct SmallRecord<'a> {
     compact: &'a mut Compact,
-    actors: &'a Actors,
+    actors: &'a mut Actors,
+    by: Authorship,
 }
 
 /// The writer of a change, as needed to update a record's [`LastWrites`].
@@ -29,19 +30,42 @@ pub(in crate::replica::store) struct Authorship {
     pub(in crate::replica::store) floor: Hlc,
 }
 
+/// The memory that a thread reuses for its changes.
+#[derive(Default)]
+struct Workspace {
+    scratch: Scratch,
+    writes: LastWrites,
+    /// The buffer in which a record is built.
+    out: Vec<u8>,
+}
+
 thread_local! {
-    /// The memory of this thread's draft, and the buffer in which its record is built.
-    static WORKSPACE: RefCell<(Scratch, Vec<u8>)> = RefCell::default();
+    static WORKSPACE: RefCell<Workspace> = RefCell::default();
 }
 
 impl SmallRecord<'_> {
-    /// Changes a counter or a collection. `advance` appends the new packed entry and returns its version.
+    /// Changes a counter or a collection. `change` appends the new packed entry, and returns its version and the stamp
+    /// of the write.
     #[inline]
-    pub(crate) fn advance(
+    pub(crate) fn splice(
         self,
-        advance: impl FnOnce(&SoleWriter<'_>, &mut Vec<u8>) -> Option<u64>,
+        change: impl FnOnce(&Splice<'_>, &mut Vec<u8>) -> Option<(u64, Stamp)>,
     ) -> Option<u64> {
-        WORKSPACE.with_borrow_mut(|(_, out)| self.compact.advance(advance, self.actors, out))
+        let Self { compact, actors, by } = self;
+        if !compact.is_packed() {
+            return None;
+        }
+        WORKSPACE.with_borrow_mut(|Workspace { writes, out, .. }| {
+            let packed = compact.packed();
+            let key = Splice::open(&packed.entry, &|number| actors.get(number))?;
+            out.clear();
+            let (version, stamp) = change(&key, out)?;
+            let newest = key.newest().max(stamp);
+            packed.read_writes(key.newest(), actors, writes);
+            writes.note_stamps(by.writer, key.epoch(), newest, by.floor);
+            Packed::replace(compact, Head { version, writes, newest }, out, actors)?;
+            Some(version)
+        })
     }
 
     /// Replaces a value. `mint` receives its stamp, and returns a later stamp of the same actor.
@@ -52,8 +76,9 @@ impl SmallRecord<'_> {
         expires_at_ms: Option<u64>,
         mint: impl FnOnce(Stamp) -> Option<Stamp>,
     ) -> Option<u64> {
-        let stamp = WORKSPACE
-            .with_borrow_mut(|(_, out)| self.compact.overwrite(value, expires_at_ms, mint, self.actors, out));
+        let stamp = WORKSPACE.with_borrow_mut(|Workspace { out, .. }| {
+            self.compact.overwrite(value, expires_at_ms, mint, self.actors, out)
+        });
         stamp.map(Entry::version_written)
     }
 }
@@ -62,10 +87,11 @@ impl Record {
     #[inline]
     pub(in crate::replica::store) fn as_small<'a>(
         &'a mut self,
-        actors: &'a Actors,
+        actors: &'a mut Actors,
+        by: Authorship,
     ) -> Option<SmallRecord<'a>> {
         match self {
-            Self::Compact(compact) => Some(SmallRecord { compact, actors }),
+            Self::Compact(compact) => Some(SmallRecord { compact, actors, by }),
             Self::Whole(_) => None,
         }
     }
@@ -81,15 +107,15 @@ impl Record {
         input: &I,
         change: &mut Rewrite<'_, I>,
     ) -> Option<u64> {
-        WORKSPACE.with_borrow_mut(|(scratch, out)| match self {
+        WORKSPACE.with_borrow_mut(|Workspace { scratch, writes, out }| match self {
             Self::Compact(compact) => {
-                let (mut draft, mut writes) = compact.draft(actors, scratch)?;
+                let mut draft = compact.draft(actors, scratch, writes)?;
                 change(&mut draft, input).then_some(())?;
                 if !draft.has_changed() {
                     return Some(before);
                 }
-                let version = note_change(&draft, Some(before), by, &mut writes);
-                encode(out, key, compact.access(), &draft, version, &writes, actors)?;
+                let version = note_change(&draft, Some(before), by, writes);
+                encode(out, key, compact.access(), &draft, version, writes, actors)?;
                 drop(draft);
                 compact.assign(out);
                 Some(version)
@@ -118,48 +144,37 @@ impl Record {
         input: &I,
         change: &mut Rewrite<'_, I>,
     ) -> Option<Option<(Self, u64)>> {
-        WORKSPACE.with_borrow_mut(|(scratch, out)| {
+        WORKSPACE.with_borrow_mut(|Workspace { scratch, writes, out }| {
             let mut draft = Draft::absent(scratch);
-            let mut writes = LastWrites::default();
+            writes.clear();
             change(&mut draft, input).then_some(())?;
             if !draft.has_changed() {
                 return Some(None);
             }
-            let version = note_change(&draft, None, by, &mut writes);
-            encode(out, key, 0, &draft, version, &writes, actors)?;
+            let version = note_change(&draft, None, by, writes);
+            encode(out, key, 0, &draft, version, writes, actors)?;
             Some(Some((Self::Compact(Compact::from_bytes(out)), version)))
         })
     }
 }
 
 impl Compact {
+    /// Opens a draft, and replaces `writes` by the record's last writes.
     #[inline]
-    fn advance(
-        &mut self,
-        advance: impl FnOnce(&SoleWriter<'_>, &mut Vec<u8>) -> Option<u64>,
+    fn draft<'a>(
+        &'a self,
         actors: &Actors,
-        out: &mut Vec<u8>,
-    ) -> Option<u64> {
-        let packed = self.is_packed().then(|| self.packed()).filter(Packed::has_one_writer)?;
-        let actor = |number: u16| actors.get(number);
-        let key = SoleWriter::open(&packed.entry, packed.version, &actor)?;
-        out.clear();
-        out.extend_from_slice(&[0; size_of::<u64>()]);
-        let version = advance(&key, out)?;
-        out[..size_of::<u64>()].copy_from_slice(&version.to_le_bytes());
-        self.assign_after_key(out);
-        Some(version)
-    }
-
-    #[inline]
-    fn draft<'a>(&'a self, actors: &Actors, scratch: &'a mut Scratch) -> Option<(Draft<'a>, LastWrites)> {
+        scratch: &'a mut Scratch,
+        writes: &mut LastWrites,
+    ) -> Option<Draft<'a>> {
         if !self.is_packed() {
-            return Some((Draft::of_register(self.header(actors)?, scratch), LastWrites::default()));
+            writes.clear();
+            return Some(Draft::of_register(self.header(actors)?, scratch));
         }
         let packed = self.packed();
         let draft = Draft::of_packed(&packed.entry, &|number| actors.get(number), scratch)?;
-        let writes = packed.writes(draft.newest(), actors);
-        Some((draft, writes))
+        packed.read_writes(draft.newest(), actors, writes);
+        Some(draft)
     }
 }
 
@@ -184,8 +199,10 @@ fn encode(
 ) -> Option<()> {
     draft.register().and_then(|header| Compact::write_header(out, key, access, header, actors)).or_else(
         || {
-            Packed::begin(out, key, access, version, writes, draft.newest(), actors)?;
-            draft.pack(out, &mut |actor| actors.intern(actor)).then_some(())
+            let head = Head { version, writes, newest: draft.newest() };
+            Packed::write(out, key, access, head, actors, |out, actors| {
+                draft.pack(out, &mut |actor| actors.intern(actor))
+            })
         },
     )
 }

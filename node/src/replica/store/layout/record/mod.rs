@@ -157,10 +157,10 @@ impl Record {
             return (entry, std::mem::take(&mut whole.writes));
         }
         let entry = self.to_entry(actors);
-        let writes = match self.form() {
-            Form::Packed(compact) => compact.packed().writes(entry.newest(), actors),
-            Form::Register(_) | Form::Whole(_) => LastWrites::default(),
-        };
+        let mut writes = LastWrites::default();
+        if let Form::Packed(compact) = self.form() {
+            compact.packed().read_writes(entry.newest(), actors, &mut writes);
+        }
         (entry, writes)
     }
 
@@ -233,7 +233,9 @@ impl Record {
             Form::Packed(compact) => {
                 let packed = compact.packed();
                 let entry = packed.unpack(actors);
-                Some(read(&entry, &packed.writes(entry.newest(), actors)))
+                let mut writes = LastWrites::default();
+                packed.read_writes(entry.newest(), actors, &mut writes);
+                Some(read(&entry, &writes))
             }
             Form::Whole(whole) => Some(read(&whole.entry, &whole.writes)),
         }
@@ -473,13 +475,19 @@ impl Record {
     }
 }
 
+const ALLOCATION_HEADER_BYTES: usize = 8;
+
 /// Estimates the real size of an allocation of `bytes`, including the header and the rounding of common
 /// allocators.
 fn allocated(bytes: usize) -> usize {
-    const HEADER: usize = 8;
+    if bytes == 0 { 0 } else { usable(bytes) + ALLOCATION_HEADER_BYTES }
+}
+
+/// Returns the most bytes that take no larger [allocation](allocated) than `bytes` do.
+fn usable(bytes: usize) -> usize {
     const STEP: usize = 16;
     const LEAST: usize = 32;
-    if bytes == 0 { 0 } else { (bytes + HEADER).next_multiple_of(STEP).max(LEAST) }
+    (bytes + ALLOCATION_HEADER_BYTES).next_multiple_of(STEP).max(LEAST) - ALLOCATION_HEADER_BYTES
 }
 
 #[cfg(test)]

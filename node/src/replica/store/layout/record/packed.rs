@@ -2,6 +2,9 @@
 //!
 //! The [common header and the key](super::compact) are followed by the entry's version, its last writes and its
 //! [packed form](PackedEntry). The last writes are omitted if they are only the entry's newest write.
+//!
+//! Most writes change the length by a byte or two. The record is therefore padded to fill its allocation, so that it
+//! rarely needs another one.
 
 use std::fmt;
 use std::sync::OnceLock;
@@ -11,11 +14,15 @@ use rumour_crdt::varint::{self, unzigzag, zigzag};
 use rumour_crdt::{ElementRef, Entry, Hlc, PackedEntry, Stamp};
 
 use super::compact::{Compact, PACKED};
+use super::usable;
 use crate::replica::store::coherence::last_writes::LastWrites;
 use crate::replica::store::layout::actors::Actors;
 
-/// Flag: the last writes are listed, each as an actor's number and the distance from the newest write.
+/// Flag: the last writes are listed after their length in bytes, each as an actor's number and the distance from the
+/// newest write.
 const LISTS_WRITES: u8 = 1 << 2;
+/// The remaining flags hold the number of padding bytes.
+const PADDING_SHIFT: u8 = 3;
 
 /// A view of a packed record.
 #[derive(Clone, Copy)]
@@ -24,6 +31,15 @@ pub(super) struct Packed<'a> {
     /// The listed last writes.
     writes: Option<&'a [u8]>,
     pub(super) entry: PackedEntry<'a>,
+}
+
+/// The parts of a record between its key and its packed entry.
+#[derive(Clone, Copy)]
+pub(super) struct Head<'a> {
+    pub(super) version: u64,
+    pub(super) writes: &'a LastWrites,
+    /// The entry's newest stamp.
+    pub(super) newest: Stamp,
 }
 
 /// A packed record that is unpacked only if a reader needs more than its packed form offers.
@@ -45,50 +61,62 @@ impl<'a> Packed<'a> {
         spare: Option<Compact>,
     ) -> Option<Compact> {
         Compact::build(spare, |out| {
-            Self::begin(out, key, access, entry.version(), writes, entry.newest(), actors)?;
-            entry.pack(out, &mut |actor| actors.intern(actor)).then_some(())
+            let head = Head { version: entry.version(), writes, newest: entry.newest() };
+            Self::write(out, key, access, head, actors, |out, actors| {
+                entry.pack(out, &mut |actor| actors.intern(actor))
+            })
         })
     }
 
-    /// Replaces the content of `out` by the parts of a record that precede its packed entry.
-    pub(super) fn begin(
+    /// Replaces the content of `out` by a record. `entry` appends the packed entry, and returns whether there is one.
+    pub(super) fn write(
         out: &mut Vec<u8>,
         key: &[u8],
         access: u16,
-        version: u64,
-        writes: &LastWrites,
-        newest: Stamp,
+        head: Head<'_>,
+        actors: &mut Actors,
+        entry: impl FnOnce(&mut Vec<u8>, &mut Actors) -> bool,
+    ) -> Option<()> {
+        Compact::begin(out, PACKED, key, access);
+        let flags = head.write(out, actors)?;
+        entry(out, actors).then_some(())?;
+        let (len, flags) = padded(out.len(), flags);
+        out.resize(len, 0);
+        out[0] = flags;
+        Some(())
+    }
+
+    /// Replaces all that follows a record's key. `out` holds the new packed entry, and is used as a buffer.
+    #[inline(always)]
+    pub(super) fn replace(
+        record: &mut Compact,
+        head: Head<'_>,
+        out: &mut Vec<u8>,
         actors: &mut Actors,
     ) -> Option<()> {
-        let lists_writes = writes.as_slice() != [(newest.actor, newest.time)];
-        Compact::begin(out, PACKED | if lists_writes { LISTS_WRITES } else { 0 }, key, access);
-        out.extend_from_slice(&version.to_le_bytes());
-        if lists_writes {
-            varint::put(out, writes.as_slice().len() as u64);
-            for (writer, time) in writes.as_slice() {
-                varint::put(out, actors.intern(*writer)?.into());
-                varint::put(out, zigzag(newest.time.bits().wrapping_sub(time.bits())));
-            }
-        }
+        let entry_len = out.len();
+        let flags = head.write(out, actors)?;
+        let (entry, head) = out.split_at(entry_len);
+        let start = record.key_end();
+        let (len, flags) = padded(start + out.len(), flags);
+        let bytes = record.resized(len);
+        bytes[0] = flags;
+        bytes[start..][..head.len()].copy_from_slice(head);
+        bytes[start + head.len()..][..entry.len()].copy_from_slice(entry);
         Some(())
     }
 
     /// Reads the bytes that follow the key.
     #[inline(always)]
-    pub(super) fn new(flags: u8, mut bytes: &'a [u8]) -> Self {
+    pub(super) fn new(flags: u8, bytes: &'a [u8]) -> Self {
+        let mut bytes = &bytes[..bytes.len() - usize::from(flags >> PADDING_SHIFT)];
         let version = bytes.get_u64_le();
-        let writes = (flags & LISTS_WRITES != 0).then_some(bytes);
-        if writes.is_some() {
-            for _ in 0..2 * varint::take(&mut bytes) {
-                varint::take(&mut bytes);
-            }
+        let mut writes = None;
+        if flags & LISTS_WRITES != 0 {
+            let len = bytes.get_u8();
+            writes = bytes.split_off(..usize::from(len));
         }
         Self { version, writes, entry: PackedEntry::new(bytes) }
-    }
-
-    /// Returns whether the last writes are only the entry's newest write.
-    pub(super) fn has_one_writer(&self) -> bool {
-        self.writes.is_none()
     }
 
     pub(super) fn stamp(&self, actors: &Actors) -> Stamp {
@@ -99,18 +127,45 @@ impl<'a> Packed<'a> {
         self.entry.unpack(&|number| actors.get(number))
     }
 
-    /// Returns the last writes. `newest` is the newest stamp of the unpacked entry.
-    pub(super) fn writes(&self, newest: Stamp, actors: &Actors) -> LastWrites {
-        let Some(mut bytes) = self.writes else {
-            return LastWrites::from_iter([(newest.actor, newest.time)]);
-        };
-        (0..varint::take(&mut bytes))
-            .map(|_| {
-                let writer = actors.get(varint::take(&mut bytes) as u16);
-                (writer, Hlc::from_bits(newest.time.bits().wrapping_sub(unzigzag(varint::take(&mut bytes)))))
-            })
-            .collect()
+    /// Replaces `writes` by the last writes. `newest` is the newest stamp of the unpacked entry.
+    #[inline(always)]
+    pub(super) fn read_writes(&self, newest: Stamp, actors: &Actors, writes: &mut LastWrites) {
+        writes.clear();
+        let Some(mut bytes) = self.writes else { return writes.push(newest.actor, newest.time) };
+        while !bytes.is_empty() {
+            let writer = actors.get(varint::take(&mut bytes) as u16);
+            writes.push(
+                writer,
+                Hlc::from_bits(newest.time.bits().wrapping_sub(unzigzag(varint::take(&mut bytes)))),
+            );
+        }
     }
+}
+
+impl Head<'_> {
+    /// Appends these parts, and returns the record's flags. Returns `None` if the last writes take too many bytes.
+    #[inline(always)]
+    fn write(self, out: &mut Vec<u8>, actors: &mut Actors) -> Option<u8> {
+        out.extend_from_slice(&self.version.to_le_bytes());
+        if self.writes.as_slice() == [(self.newest.actor, self.newest.time)] {
+            return Some(PACKED);
+        }
+        let len_at = out.len();
+        out.push(0);
+        for (writer, time) in self.writes.as_slice() {
+            varint::put(out, actors.intern(*writer)?.into());
+            varint::put(out, zigzag(self.newest.time.bits().wrapping_sub(time.bits())));
+        }
+        out[len_at] = u8::try_from(out.len() - len_at - 1).ok()?;
+        Some(PACKED | LISTS_WRITES)
+    }
+}
+
+/// Returns the length and the flags of a record of `len` bytes after padding.
+#[inline(always)]
+fn padded(len: usize, flags: u8) -> (usize, u8) {
+    let padded = usable(len);
+    (padded, flags | ((padded - len) as u8) << PADDING_SHIFT)
 }
 
 impl<'a> LazyEntry<'a> {

@@ -7,12 +7,11 @@ use super::borrowed::{ElementRef, PayloadRef};
 use super::in_place::{Effect, Operation};
 use super::packed::{HEAP_BYTES_LIMIT, RUNS_LIMIT, Totals};
 use super::small::SMALL_LIMIT;
-use crate::dots::run_fingerprint;
 use crate::packing::{Base, Packer, Unpacker};
-use crate::{Dot, DotSet, Kind, Stamp};
+use crate::{DotSet, Kind, Stamp};
 
 /// The first number of a packed element that has one put and no counter.
-pub(super) const SOLE_PUT: usize = 1 << 1;
+pub(super) const ONLY_PUT: usize = 1 << 1;
 
 /// A packed map, set or sorted set that is changed without unpacking its other elements.
 pub(crate) struct PackedFields<'a> {
@@ -31,15 +30,15 @@ pub(crate) struct Buffers {
 }
 
 /// The place of an element among packed elements.
-struct Found<'a> {
-    before: &'a [u8],
+pub(super) struct Found<'a> {
+    pub(super) before: &'a [u8],
     /// The element without its name and length.
-    element: &'a [u8],
-    after: &'a [u8],
+    pub(super) element: &'a [u8],
+    pub(super) after: &'a [u8],
 }
 
-#[inline]
-fn search<'a>(elements: &'a [u8], base: &Base, name: &[u8]) -> Option<Found<'a>> {
+#[inline(always)]
+pub(super) fn search<'a>(elements: &'a [u8], base: &Base, name: &[u8]) -> Option<Found<'a>> {
     let mut from = Unpacker { rest: elements, base };
     while !from.rest.is_empty() {
         let start = elements.len() - from.rest.len();
@@ -65,22 +64,25 @@ fn split_last<'a>(elements: &'a [u8], base: &Base) -> (&'a [u8], &'a [u8]) {
 }
 
 /// Returns `Some` if an element is missing, or is one put without a counter. It holds that put.
-#[inline]
-fn sole_put<'a>(
+#[inline(always)]
+pub(super) fn only_put<'a>(
     kind: Kind,
     element: Option<&'a [u8]>,
     base: &Base,
 ) -> Option<Option<(Stamp, PayloadRef<'a>)>> {
     let Some(rest) = element else { return Some(None) };
     let mut from = Unpacker { rest, base };
-    (from.count() == SOLE_PUT).then(|| Some((from.stamp(), PayloadRef::unpack(kind, &mut from))))
+    if from.count() != ONLY_PUT {
+        return None;
+    }
+    Some(Some((from.stamp(), PayloadRef::unpack(kind, &mut from))))
 }
 
-#[inline]
-fn pack_sole_put(to: &mut Packer<'_>, name: &[u8], stamp: Stamp, value: PayloadRef<'_>) {
+#[inline(always)]
+pub(super) fn pack_only_put(to: &mut Packer<'_>, name: &[u8], stamp: Stamp, value: PayloadRef<'_>) {
     to.bytes(name);
     to.sized(|to| {
-        to.count(SOLE_PUT);
+        to.count(ONLY_PUT);
         to.stamp(stamp);
         value.pack(to);
         Some(())
@@ -174,14 +176,14 @@ impl<'a> PackedFields<'a> {
         next.extend_from_slice(head);
         let mut to = Packer { out: next, base: std::mem::replace(&mut self.base, Base::new(stamp)) };
         let mut packed = Some(());
-        let is_kept = if let Some(old) = sole_put(self.kind, element, &to.base)
+        let is_kept = if let Some(old) = only_put(self.kind, element, &to.base)
             && let Some((new_stamp, value)) =
                 operation.replacement(old.map(|(stamp, _)| stamp), &buffers.seen, effect)
         {
             let before = old
                 .map_or_else(Totals::default, |(stamp, value)| Totals::of_put(name, name_hash, stamp, value));
             self.totals.replace(before, Totals::of_put(name, name_hash, new_stamp, value));
-            pack_sole_put(&mut to, name, new_stamp, value);
+            pack_only_put(&mut to, name, new_stamp, value);
             true
         } else {
             let mut field =
@@ -213,82 +215,5 @@ impl<'a> PackedFields<'a> {
 
     pub(crate) fn elements<'b>(&'b self, buffers: &'b Buffers) -> &'b [u8] {
         self.unchanged.unwrap_or(&buffers.elements[0])
-    }
-}
-
-/// A put in a packed collection whose seen dots are one run of the actor of its base stamp.
-#[derive(Debug)]
-pub(crate) struct SolePut<'a> {
-    pub(crate) name: &'a [u8],
-    pub(crate) value: PayloadRef<'a>,
-    /// The stamp of the collection's latest contribution.
-    pub(crate) latest: Stamp,
-    first: Dot,
-    pub(crate) last: u64,
-    totals: Totals,
-    old: Option<(Stamp, PayloadRef<'a>)>,
-    /// The elements before and after this one.
-    others: [&'a [u8]; 2],
-}
-
-impl<'a> SolePut<'a> {
-    /// Reads packed contents. Returns `None` unless they are such a collection, which the put leaves small enough, and
-    /// the element is missing or is one put without a counter.
-    #[inline]
-    pub(crate) fn open(
-        kind: Kind,
-        base: Stamp,
-        contents: &'a [u8],
-        name: &'a [u8],
-        value: PayloadRef<'a>,
-    ) -> Option<Self> {
-        // This base lacks the other actors, so a stamp of theirs consumes all bytes.
-        let base = Base::new(base);
-        let mut from = Unpacker { rest: contents, base: &base };
-        let latest = from.stamp();
-        let runs = from.count();
-        let first = from.dot();
-        let last = first.seq.wrapping_add(from.number());
-        let totals = Totals::unpack(&mut from);
-        if runs != 1 || from.rest.is_empty() {
-            return None;
-        }
-        let found = search(from.rest, &base, name);
-        let old = sole_put(kind, found.as_ref().map(|found| found.element), &base)?;
-        let others = found.map_or([from.rest, &[]], |found| [found.before, found.after]);
-        // The old element is not subtracted, which leaves a few puts to a draft.
-        let fits =
-            totals.len < SMALL_LIMIT && totals.heap + name.len() + value.heap_bytes() <= HEAP_BYTES_LIMIT;
-        fits.then_some(Self { name, value, latest, first, last, totals, old, others })
-    }
-
-    /// Returns the dot of the put that this one replaces.
-    #[inline]
-    pub(crate) fn replaced(&self) -> Option<Dot> {
-        self.old.map(|(stamp, _)| stamp.dot())
-    }
-
-    /// Writes the contents after the write `stamp`. Returns their fingerprints before and after.
-    #[inline]
-    pub(crate) fn pack(&self, stamp: Stamp, to: &mut Packer<'_>) -> [u64; 2] {
-        let name = self.name;
-        let first = self.first;
-        let value = self.value;
-        let mut totals = self.totals;
-        let name_hash = xxh3_64(name);
-        let before = self
-            .old
-            .map_or_else(Totals::default, |(stamp, value)| Totals::of_put(name, name_hash, stamp, value));
-        totals.replace(before, Totals::of_put(name, name_hash, stamp, value));
-        to.stamp(stamp);
-        to.count(1);
-        to.dot(first);
-        to.number(stamp.seq - first.seq);
-        totals.pack(to);
-        to.out.extend_from_slice(self.others[0]);
-        pack_sole_put(to, name, stamp, value);
-        to.out.extend_from_slice(self.others[1]);
-        [(self.totals.sum, self.last), (totals.sum, stamp.seq)]
-            .map(|(sum, last)| sum.wrapping_add(run_fingerprint(first.actor, first.seq, last, 0)))
     }
 }
