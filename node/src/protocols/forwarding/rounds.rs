@@ -144,7 +144,9 @@ impl ForwardingService {
 
     /// Returns whether this node may have a write of a key that an owner lacks, in a copy or in its logs.
     fn has_copy(&self, key: &[u8], slot: u16) -> bool {
-        self.replica.fanout.may_have_unstored(key, slot) || self.replica.store.version(key).is_some()
+        let store = &self.replica.store;
+        self.replica.fanout.may_have_unstored(key, slot)
+            || store.is_occupied(slot) && store.version(key).is_some()
     }
 
     /// Returns whether a chosen owner may lack an earlier write of this node's clients.

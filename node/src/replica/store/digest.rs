@@ -114,6 +114,12 @@ impl Store {
         Position { slot: slot as u16, hash }
     }
 
+    /// Returns `false` if a slot certainly has no key, in memory or on disk. It is cheaper than a lookup.
+    pub(crate) fn is_occupied(&self, slot: u16) -> bool {
+        let slot = usize::from(slot);
+        self.shard(slot).is_occupied(slot % SLOTS_PER_SHARD)
+    }
+
     /// Returns the listed version of a key, in memory or on disk.
     pub(crate) fn version(&self, key: &[u8]) -> Option<u64> {
         let (slot, hash) = self.locate(key);

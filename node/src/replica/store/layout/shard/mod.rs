@@ -133,6 +133,10 @@ impl Shard {
         })
     }
 
+    pub(in crate::replica::store) fn is_occupied(&self, index: usize) -> bool {
+        self.occupied >> index & 1 == 1
+    }
+
     /// Returns the first occupied slot at or after `from`.
     pub(in crate::replica::store) fn next_occupied(&self, from: usize) -> Option<usize> {
         let ahead = self.occupied.checked_shr(from as u32).filter(|ahead| *ahead != 0)?;
