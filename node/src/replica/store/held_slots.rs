@@ -56,7 +56,7 @@ impl HeldSlots {
 
     /// Returns whether there is any former slot. This check is cheap.
     pub(crate) fn has_former_slots(&self) -> bool {
-        self.has_former.load(Relaxed)
+        self.has_former.load(SeqCst)
     }
 
     /// Returns the number of former slots.
@@ -131,10 +131,10 @@ impl AtomicSlotSet {
     }
 
     pub(super) fn is_all(&self) -> bool {
-        self.all.load(Relaxed)
+        self.all.load(SeqCst)
     }
 
     pub(super) fn contains(&self, slot: usize) -> bool {
-        self.is_all() || self.words[slot / 64].load(Relaxed) >> (slot % 64) & 1 == 1
+        self.is_all() || self.words[slot / 64].load(SeqCst) >> (slot % 64) & 1 == 1
     }
 }

@@ -1,6 +1,7 @@
 //! A Bloom filter of key hashes in two generations, which threads use without a lock.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 const WORDS_MIN: u64 = 64;
 /// A generation with this many keys in each word gives about 1 % of false positives.
@@ -44,7 +45,7 @@ impl Generations {
 
     pub(super) fn may_contain(&self, hash: u64) -> bool {
         let bits = bits_of(hash);
-        self.words_of(hash).iter().any(|word| word.load(Relaxed) & bits == bits)
+        self.words_of(hash).iter().any(|word| word.load(Acquire) & bits == bits)
     }
 
     /// Returns whether false positives are becoming frequent, and a new round would be worth its cost.
@@ -55,7 +56,8 @@ impl Generations {
     /// Replaces the previous generation by an empty one, which becomes the current one.
     pub(super) fn forget_older(&self) {
         let older = 1 - self.current.load(SeqCst);
-        self.words.iter().for_each(|words| words[older].store(0, Relaxed));
+        // A reader that sees a cleared word must also see that the round has ended.
+        self.words.iter().for_each(|words| words[older].store(0, Release));
         self.current.store(older, SeqCst);
         self.lost.store(0, Relaxed);
         let found = self.found.swap(0, Relaxed);
