@@ -6,12 +6,13 @@ pub(crate) trait Rank {
 }
 
 macro_rules! ranks {
-    ($($name:ident,)*) => {
-        enum Position { $($name),* }
+    ($($(#[$attribute:meta])* $name:ident,)*) => {
+        enum Position { $($(#[$attribute])* $name),* }
 
         pub(super) const NAMES: &[&str] = &[$(stringify!($name)),*];
 
         $(
+            $(#[$attribute])*
             #[derive(Debug, Default)]
             pub(crate) struct $name;
 
@@ -30,6 +31,7 @@ ranks! {
     Scratch,
     Slots,
     Standstill,
+    #[cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "only scripts take this lock"))]
     Interpreter,
 
     // The state of the cluster, and the locks under which it is read.
