@@ -1,8 +1,8 @@
 # From the root of the repository: docker build -f deploy/docker/Dockerfile -t rumour:0.6.0 .
-# To compile nothing, unpack the release archive and add --build-context release=FOLDER.
+# To use the release archive's binary and compile nothing, unpack the archive and add --build-context release=FOLDER.
 
 # The first and the last stage are of one Debian release, so that the binary finds the glibc it was linked against.
-FROM rust:1.95-bookworm AS build
+FROM rust:1.95-trixie AS build
 WORKDIR /src
 COPY . .
 # The build context has no .git. Pass --build-arg RUMOUR_COMMIT="$(git rev-parse HEAD)" to have the binary name its commit.
@@ -22,7 +22,7 @@ COPY --from=build /out /
 FROM scratch AS empty
 WORKDIR /state
 
-FROM gcr.io/distroless/cc-debian12:nonroot
+FROM gcr.io/distroless/cc-debian13:nonroot
 LABEL org.opencontainers.image.title="rumour" \
       org.opencontainers.image.description="A peer-to-peer cache for Redis clients" \
       org.opencontainers.image.licenses="MIT OR Apache-2.0"
