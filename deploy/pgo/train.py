@@ -23,6 +23,8 @@ ATTEMPTS = 3
 CLIENTS = 12
 # The numbers of actions that a client sends at once.
 PIPELINES = (1, 1, 1, 1, 3, 8, 24, 48)
+# The number of users in a burst. With so few, different nodes write the same keys at once.
+BURST_USERS = 300
 # An overloaded cluster refuses some requests. Beyond this share, the profile would describe the error paths.
 ERROR_SHARE_LIMIT = 0.05
 
@@ -52,6 +54,16 @@ SCRIPTS = {
 
 
 @dataclass(frozen=True)
+class Burst:
+    """A rush on a few keys, with only the actions that begin with these commands."""
+
+    commands: tuple[str, ...]
+    requests: int
+    # Whether clients use every node, rather than the first.
+    everywhere: bool = False
+
+
+@dataclass(frozen=True)
 class Stage:
     name: str
     nodes: int
@@ -62,24 +74,36 @@ class Stage:
     users: int = 3_000
     # Whether a further node joins at the end, and copies its keys.
     grows: bool = False
+    bursts: tuple[Burst, ...] = ()
 
 
+COUNTERS_AND_HASHES = ("INCR", "HSET", "HINCRBY")
 STAGES = (
     Stage("one node", 1, 200_000, flags=("--snapshots=snapshots", "--snapshot-every=3s")),
-    Stage("three nodes", 3, 200_000, grows=True),
-    Stage("quorum", 3, 50_000, setup="RUMOUR.NAMESPACE SET default  read quorum write quorum", users=500),
-    Stage("five nodes", 5, 50_000, users=500),
+    Stage(
+        "three nodes",
+        3,
+        180_000,
+        grows=True,
+        bursts=(Burst(("SET", *COUNTERS_AND_HASHES), 20_000), Burst(COUNTERS_AND_HASHES, 50_000, everywhere=True)),
+    ),
+    Stage(
+        "quorum", 3, 40_000, setup="RUMOUR.NAMESPACE SET default  read quorum write quorum", users=500, bursts=(Burst(("GET",), 25_000),)
+    ),
+    Stage("five nodes", 5, 40_000, users=500, bursts=(Burst(("GET", "INCR"), 35_000),)),
     Stage("the preset", 3, 50_000, flags=("--preset=one-redis",), users=500),
     Stage("full nodes", 3, 100_000, flags=("--max-memory=3mb",), users=20_000),
 )
 
 
 class Workload:
-    """Draws pipelines from a file like actions.txt."""
+    """Draws pipelines from a file like actions.txt. If commands are given, only actions that begin with one of them are drawn."""
 
-    def __init__(self, actions: Path, seed: str, users: int) -> None:
+    def __init__(self, actions: Path, seed: str, users: int, commands: tuple[str, ...] = ()) -> None:
         lines = actions.read_text().splitlines()
         rows = [line.split(" ", 1) for line in lines if line and not line.startswith("#")]
+        if commands:
+            rows = [row for row in rows if row[1].split()[0] in commands]
         self.actions = [action for _, action in rows]
         self.weights = list(itertools.accumulate(float(weight) for weight, _ in rows))
         self.random = random.Random(seed)
@@ -146,12 +170,17 @@ def apply_load(stage: Stage, workload: Workload, ports: list[int], requests: int
 
 def run_stage(binary: Path, stage: Stage) -> None:
     began = time.monotonic()
-    workload = Workload(Path(__file__).with_name("actions.txt"), stage.name, stage.users)
+    actions = Path(__file__).with_name("actions.txt")
+    workload = Workload(actions, stage.name, stage.users)
+    requests = stage.requests + sum(burst.requests for burst in stage.bursts)
     with running_cluster(binary, stage.nodes, stage.flags) as cluster:
         # Keys with one writer take other paths than keys with several.
         errors = apply_load(stage, workload, cluster.ports[:1], stage.requests * 3 // 4)
+        for burst in stage.bursts:
+            ports = cluster.ports if burst.everywhere else cluster.ports[:1]
+            errors += apply_load(stage, Workload(actions, stage.name, BURST_USERS, burst.commands), ports, burst.requests)
         errors += apply_load(stage, workload, cluster.ports, stage.requests // 4)
-        if errors.total() > ERROR_SHARE_LIMIT * stage.requests:
+        if errors.total() > ERROR_SHARE_LIMIT * requests:
             raise TrainingError(f"too many requests have failed: {errors.most_common(3)}")
 
         if stage.grows:
@@ -160,7 +189,7 @@ def run_stage(binary: Path, stage: Stage) -> None:
             client.send([encode(command.split()) for command in ("KEYS cart:1*", "DEL catalogue active mail", "FLUSHALL ASYNC")])
             errors.update(client.receive())
 
-    print(f"{stage.name}: {stage.requests} requests in {time.monotonic() - began:.0f} s", flush=True)
+    print(f"{stage.name}: {requests} requests in {time.monotonic() - began:.0f} s", flush=True)
     for error, count in errors.most_common(3):
         print(f"  {count} times: {error}", flush=True)
 
