@@ -18,13 +18,15 @@ use rumour_transport::Peer;
 use tokio::time::timeout;
 
 use super::wire::{Append, Candidacy, Message, Meta, RaftRequest, Response, Vote, position};
-use super::{CommitProgress, Types, time_for};
+use super::{CommitProgress, HEARTBEAT_MS, Types, time_for};
 use crate::base::timeouts::STALL_TIMEOUT;
 use crate::cluster::lock_group::Image;
 use crate::protocols::peers::{Peers, Rpc};
 
 /// How long the receiver may take to install a snapshot.
 const INSTALL_TIMEOUT: Duration = STALL_TIMEOUT;
+/// The next heartbeat waits for the previous one, so a heartbeat that hangs must end well before the follower's election.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(2 * HEARTBEAT_MS);
 /// How long the news of a commit waits for the next entries, which carry it too.
 const COMMIT_DELAY: Duration = Duration::from_millis(5);
 
@@ -129,7 +131,7 @@ impl RaftNetworkV2<Types> for Link {
             EntryPayload::Normal(command) => command.bytes(),
             _ => 0,
         });
-        let timeout = time_for(bytes.sum());
+        let timeout = if request.entries.is_empty() { HEARTBEAT_TIMEOUT } else { time_for(bytes.sum()) };
         let previous = request.prev_log_id;
         let last = request.last_log_id();
         let message = Message::Append { append: Append::of(request), can_commit: self.progress.is_recent() };
