@@ -47,8 +47,11 @@ pub fn write(number: u64, mut byte: impl FnMut(u8)) {
 /// than ten bytes.
 #[inline]
 pub fn try_take(from: &mut &[u8]) -> Option<u64> {
-    let (number, rest) = decode::u64(from).ok()?;
-    *from = rest;
+    let (number, len) = match *from {
+        [byte @ ..0x80, ..] => (u64::from(*byte), 1),
+        bytes => read_long(bytes),
+    };
+    *from = from.get(len..)?;
     Some(number)
 }
 
@@ -65,10 +68,11 @@ pub fn take(from: &mut &[u8]) -> u64 {
     number
 }
 
-/// Returns a number and its length. The caller's position stays in registers, because its address is not passed on.
+/// Returns a number and its length, or zero and a length that exceeds `bytes`. The caller's position stays in
+/// registers, because its address is not passed on.
 #[inline(never)]
 fn read_long(bytes: &[u8]) -> (u64, usize) {
-    decode::u64(bytes).map_or((0, bytes.len()), |(number, rest)| (number, bytes.len() - rest.len()))
+    decode::u64(bytes).map_or((0, usize::MAX), |(number, rest)| (number, bytes.len() - rest.len()))
 }
 
 /// Maps a two's-complement number to one that is small if the magnitude is small.

@@ -20,7 +20,7 @@ pub(crate) struct PlainShare {
 }
 
 /// The shares of one counter, in its order. Those of a small cluster need no allocation.
-#[derive(Debug)]
+#[derive(Default)]
 pub(crate) struct PlainShares(SmallVec<[PlainShare; 5]>);
 
 impl PlainShare {
@@ -65,33 +65,21 @@ impl PlainShare {
     /// Returns the version of this share in which the write `stamp` has brought it to `sum`.
     #[inline(always)]
     pub(crate) fn continued(self, stamp: Stamp, sum: i64) -> Self {
-        Self { last: stamp.dot(), sum, ..self }
+        Self { last: Dot { seq: stamp.seq, ..self.last }, sum, ..self }
     }
 }
 
 impl PlainShares {
-    /// Returns `None` if a share has a float or was reset.
+    /// Reads the shares of a counter into this empty list. Returns `None` if a share has a float or was reset.
     #[inline(always)]
-    pub(crate) fn unpack(from: &mut Unpacker<'_, '_>) -> Option<Self> {
+    pub(crate) fn unpack(&mut self, from: &mut Unpacker<'_, '_>) -> Option<&[PlainShare]> {
         let count = from.count();
         if count & DETAILED != 0 {
             return None;
         }
-        let mut shares = SmallVec::new();
         for _ in 0..count >> 1 {
-            shares.push(PlainShare::unpack(from));
+            self.0.push(PlainShare::unpack(from));
         }
-        Some(Self(shares))
-    }
-
-    #[inline(always)]
-    pub(crate) fn as_slice(&self) -> &[PlainShare] {
-        &self.0
-    }
-
-    /// Returns the sum of the shares, unless it overflows.
-    #[inline(always)]
-    pub(crate) fn total(&self) -> Option<i64> {
-        self.0.iter().try_fold(0_i64, |total, share| total.checked_add(share.sum))
+        Some(&self.0)
     }
 }

@@ -277,13 +277,17 @@ fn check_collection(kind: Kind, from: &mut Unpacker<'_, '_>) -> Result<(), &'sta
     let mut count = 0;
     read_elements(kind, from, |change| {
         count += 1;
+        if count > ELEMENTS_LIMIT {
+            return;
+        }
         if !change.counter.is_empty() {
             checked = checked.and(change.counter.check());
         }
         let Some((stamp, value)) = change.put else { return };
+        let dot = stamp.dot();
         let is_seen = ranges
             .iter()
-            .any(|(first, last)| first.actor == stamp.actor && (first.seq..=*last).contains(&stamp.seq));
+            .any(|(first, last)| first.actor == dot.actor && (first.seq..=*last).contains(&dot.seq));
         if !is_seen {
             checked = Err("a put is missing from the seen dots");
         } else if matches!(value, PayloadRef::Score(score) if score.is_nan()) {

@@ -2,7 +2,6 @@
 
 #![allow(deprecated, reason = "these types refer to each other")]
 
-use super::increment::Sums;
 use super::{Splice, SplicedIncrement, SplicedPut};
 use crate::counter::plain::PlainShare;
 use crate::{ActorId, Kind, PackedEntry, PayloadRef, Stamp, WriteRecord};
@@ -80,17 +79,20 @@ impl SoleShare<'_> {
 
     /// Like [`SplicedIncrement::pack`], for an increment to `total`.
     pub fn advance(&self, stamp: Stamp, total: i64, out: &mut Vec<u8>) -> u64 {
-        self.increment_to(total).pack(stamp, out)
+        self.increment_to(total, |increment| increment.pack(stamp, out))
     }
 
     /// Like [`SplicedIncrement::record`], for an increment to `total`.
     pub fn record<'b>(&self, stamp: Stamp, total: i64, out: &'b mut Vec<u8>) -> Option<WriteRecord<'b>> {
-        self.increment_to(total).record(stamp, out)
+        self.increment_to(total, |increment| increment.record(stamp, out))
     }
 
-    fn increment_to(&self, total: i64) -> SplicedIncrement<'_> {
-        SplicedIncrement::new(self.key, self.share.last.actor, None, |_, _, _| Some(Sums::of_share(total)))
-            .expect("the share was found before")
+    fn increment_to<R>(&self, total: i64, make: impl FnOnce(&SplicedIncrement<'_>) -> R) -> R {
+        let made = self.key.with_share(self.share.last.actor, None, |increment| {
+            increment.sum = total;
+            Some(make(increment))
+        });
+        made.expect("the share was found before")
     }
 }
 

@@ -5,57 +5,46 @@ use crate::counter::plain::{PlainShare, PlainShares};
 use crate::entry::write_record::{END, SHARES};
 use crate::fields::element_site::{CountedElement, ElementSite};
 use crate::packing::{Packer, Unpacker};
-use crate::{ActorId, Kind, Stamp, WriteRecord};
+use crate::{ActorId, Dot, Kind, Stamp, WriteRecord};
 
 /// An increment that is about to be made by a [`Splice`].
 #[derive(Debug)]
 pub struct SplicedIncrement<'a> {
     key: &'a Splice<'a>,
     /// The element that has the counter, unless the key is the counter.
-    element: Option<(ElementSite<'a>, CountedElement<'a>)>,
-    shares: PlainShares,
+    element: Option<(&'a ElementSite<'a>, &'a CountedElement<'a>)>,
+    shares: &'a [PlainShare],
     /// The index of the share that is continued.
     index: usize,
-    sums: Sums,
-}
-
-/// The results of an increment.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Sums {
-    /// The sum of the writer's share.
-    share: i64,
-    /// The value of the counter or the field.
-    value: i64,
-}
-
-impl Sums {
-    /// For a caller that does not ask for the value.
-    pub(super) fn of_share(share: i64) -> Self {
-        Self { share, value: 0 }
-    }
+    /// The sum of that share after the increment.
+    pub(super) sum: i64,
 }
 
 impl Splice<'_> {
-    /// Prepares a local increment by `writer` of a counter, or of a `field` of a map. Returns `None` unless all of these
-    /// hold:
+    /// Prepares a local increment by `writer` of a counter, or of a `field` of a map. Calls `make` with the increment
+    /// and the value that results. Returns `None` unless all of these hold:
     ///
     /// - The value is an integer and does not overflow.
     /// - The increment continues the writer's share. See [`Counter::add`](crate::Counter::add).
     /// - No share has a float or was reset, and the field has at most one put.
     #[inline(always)]
-    pub fn increment<'a>(
-        &'a self,
+    pub fn increment<R>(
+        &self,
         writer: ActorId,
-        field: Option<&'a [u8]>,
+        field: Option<&[u8]>,
         by: i64,
-    ) -> Option<SplicedIncrement<'a>> {
+        make: impl FnOnce(&SplicedIncrement<'_>, i64) -> R,
+    ) -> Option<R> {
         if self.kind != if field.is_some() { Kind::Map } else { Kind::String } {
             return None;
         }
-        SplicedIncrement::new(self, writer, field, |shares, own, element| {
-            let written = element.map_or(Some(0), CountedElement::written_integer)?;
-            let value = shares.total()?.checked_add(written)?.checked_add(by)?;
-            self.has_held_since(own.last.seq).then_some(Sums { share: own.sum.checked_add(by)?, value })
+        self.with_share(writer, field, |increment| {
+            let written = increment.element.map_or(Some(0), |(_, element)| element.written_integer())?;
+            let total =
+                increment.shares.iter().try_fold(0_i64, |total, share| total.checked_add(share.sum))?;
+            let value = total.checked_add(written)?.checked_add(by)?;
+            increment.sum = increment.sum.checked_add(by)?;
+            self.has_held_since(increment.share().last.seq).then(|| make(increment, value))
         })
     }
 
@@ -69,13 +58,38 @@ impl Splice<'_> {
         out: &mut Vec<u8>,
     ) -> Option<u64> {
         let theirs = PlainShare::unpack_alone(from)?;
-        if theirs.last != stamp.dot() || from.rest != [END] {
+        if theirs.last != (Dot { actor: stamp.actor, seq: stamp.seq }) || from.rest != [END] {
             return None;
         }
-        let increment = SplicedIncrement::new(self, stamp.actor, name, |_, ours, _| {
-            (theirs.birth == ours.birth && stamp.seq > ours.last.seq).then_some(Sums::of_share(theirs.sum))
-        });
-        increment.as_ref().map(|increment| increment.pack(stamp, out))
+        self.with_share(stamp.actor, name, |increment| {
+            let ours = increment.share();
+            increment.sum = theirs.sum;
+            (theirs.birth == ours.birth && stamp.seq > ours.last.seq).then(|| increment.pack(stamp, out))
+        })
+    }
+
+    /// Calls `change` with an increment by zero of the latest share of `writer`. Returning the increment instead would
+    /// copy the decoded shares and runs several times.
+    #[inline(always)]
+    pub(super) fn with_share<R>(
+        &self,
+        writer: ActorId,
+        name: Option<&[u8]>,
+        change: impl FnOnce(&mut SplicedIncrement<'_>) -> Option<R>,
+    ) -> Option<R> {
+        let site;
+        let counted;
+        let mut element = None;
+        if let Some(name) = name {
+            site = self.site(writer, name)?;
+            counted = site.counted(self.kind, &self.base)?;
+            element = Some((&site, &counted));
+        }
+        let counter = element.map_or(self.contents, |(_, counted)| counted.counter);
+        let mut shares = PlainShares::default();
+        let shares = shares.unpack(&mut self.read(counter))?;
+        let index = shares.iter().rposition(|share| share.last.actor == writer)?;
+        change(&mut SplicedIncrement { key: self, element, shares, index, sum: shares[index].sum })
     }
 
     /// Appends the parts of a packed counter that precede its shares, after the write `stamp`. The base of a counter is
@@ -91,49 +105,23 @@ impl Splice<'_> {
     }
 }
 
-impl<'a> SplicedIncrement<'a> {
-    /// Continues the latest share of `writer`. `sums` receives all shares, that one and the element, and may decline.
-    #[inline(always)]
-    pub(super) fn new(
-        key: &'a Splice<'a>,
-        writer: ActorId,
-        name: Option<&'a [u8]>,
-        sums: impl FnOnce(&PlainShares, &PlainShare, Option<&CountedElement<'_>>) -> Option<Sums>,
-    ) -> Option<Self> {
-        let element = match name {
-            Some(name) => {
-                let site = key.site(writer, name)?;
-                let counted = site.counted(key.kind, &key.base)?;
-                Some((site, counted))
-            }
-            None => None,
-        };
-        let counter = element.as_ref().map_or(key.contents, |(_, counted)| counted.counter);
-        let shares = PlainShares::unpack(&mut key.read(counter))?;
-        let index = shares.as_slice().iter().rposition(|share| share.last.actor == writer)?;
-        let sums = sums(&shares, &shares.as_slice()[index], element.as_ref().map(|(_, counted)| counted))?;
-        Some(Self { key, element, shares, index, sums })
-    }
-
-    /// Returns the value of the counter or the field after the increment.
-    #[inline]
-    pub fn value(&self) -> i64 {
-        self.sums.value
-    }
-
+impl SplicedIncrement<'_> {
     /// Appends the packed entry in which the write `stamp` has made the increment. Returns its version.
+    ///
+    /// # Panics
+    /// May panic unless `stamp` is the writer's.
     pub fn pack(&self, stamp: Stamp, out: &mut Vec<u8>) -> u64 {
-        let changed = self.continued(stamp);
-        let ours = self.shares.as_slice().iter().enumerate();
+        let changed = self.share().continued(stamp, self.sum);
+        let ours = self.shares.iter().enumerate();
         let shares = ours.map(|(index, share)| if index == self.index { &changed } else { share });
-        let fingerprint = match &self.element {
+        let fingerprint = match self.element {
             None => {
                 PlainShare::pack_all(shares.clone(), &mut self.key.begin_counter(stamp, out));
                 PlainShare::fingerprint_all(shares, 0)
             }
             Some((site, counted)) => {
                 let mut to = self.key.begin_collection(stamp, out);
-                site.pack_counter(counted, self.shares.as_slice(), shares, &mut to)
+                site.pack_counter(counted, self.shares, shares, &mut to)
             }
         };
         self.key.version(fingerprint)
@@ -142,19 +130,19 @@ impl<'a> SplicedIncrement<'a> {
     /// Replaces the content of `out` by the record of the write that [`pack`](Self::pack) applies.
     pub fn record<'b>(&self, stamp: Stamp, out: &'b mut Vec<u8>) -> Option<WriteRecord<'b>> {
         self.key.record(stamp, out, |to| {
-            if let Some((site, _)) = &self.element {
+            if let Some((site, _)) = self.element {
                 // A share that goes on adds no range of seen dots.
                 to.count(0);
                 to.bytes(site.name());
                 to.count(SHARES);
             }
-            PlainShare::pack_all([&self.continued(stamp)].into_iter(), to);
+            PlainShare::pack_all([&self.share().continued(stamp, self.sum)].into_iter(), to);
         })
     }
 
-    /// Returns the writer's share after the write `stamp`.
+    /// Returns the writer's share before the increment.
     #[inline]
-    fn continued(&self, stamp: Stamp) -> PlainShare {
-        self.shares.as_slice()[self.index].continued(stamp, self.sums.share)
+    fn share(&self) -> PlainShare {
+        self.shares[self.index]
     }
 }

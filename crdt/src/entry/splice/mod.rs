@@ -36,9 +36,9 @@ use crate::{ActorId, Contents, Kind, Stamp};
 /// # let mut counter = Vec::new();
 /// # draft.pack(&mut counter, &mut |_| Some(0));
 /// let key = Splice::open(&PackedEntry::new(&counter), &|_| actor).expect("it is visible");
-/// let increment = key.increment(actor, None, 2).expect("the actor has a share");
+/// let stamp = minter.mint(1_001, Some(key.newest()));
 /// let mut changed = Vec::new();
-/// increment.pack(minter.mint(1_001, Some(key.newest())), &mut changed);
+/// key.increment(actor, None, 2, |increment, _| increment.pack(stamp, &mut changed)).expect("the actor has a share");
 /// assert_eq!(PackedEntry::new(&changed).text(&|_| actor), Some("42".into()));
 /// ```
 pub struct Splice<'a> {
@@ -58,7 +58,8 @@ pub struct Splice<'a> {
 }
 
 impl<'a> Splice<'a> {
-    /// Returns `None` for any other entry, and for one that has a written value, has spent shares or is in doubt.
+    /// Returns `None` unless the entry is a visible counter, map, set or sorted set without a written value, spent
+    /// shares or doubts.
     /// `actor` is the inverse of the function that [`Entry::pack`](crate::Entry::pack) was given.
     #[inline(always)]
     pub fn open(packed: &PackedEntry<'a>, actor: &(impl Fn(u16) -> ActorId + ?Sized)) -> Option<Self> {

@@ -84,7 +84,16 @@ impl<'a> SplicedPut<'a> {
         self.old.is_none()
     }
 
+    /// Returns whether `stamp` is above all dots of the writer in the key. Only a faulty peer can have added a higher one.
+    #[inline]
+    pub fn precedes(&self, stamp: Stamp) -> bool {
+        self.site.last_seen() < stamp.seq
+    }
+
     /// Appends the packed entry in which the write `stamp` has made the put. Returns its version.
+    ///
+    /// # Panics
+    /// May panic unless `stamp` is the writer's, and the key [precedes](Self::precedes) it.
     pub fn pack(&self, stamp: Stamp, out: &mut Vec<u8>) -> u64 {
         let mut to = self.key.begin_collection(stamp, out);
         self.key.version(self.site.pack_put(self.old, (stamp, self.value), &mut to))

@@ -9,7 +9,8 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 use rumour_crdt::{
-    ActorId, Amount, Draft, Entry, Kind, Minter, PayloadRef, RECORD_BYTES_LIMIT, Scratch, Stamp, WriteRecord,
+    ActorId, Amount, Draft, Entry, Kind, Minter, PackedEntry, PayloadRef, RECORD_BYTES_LIMIT, Scratch,
+    Splice, Stamp, WriteRecord, varint,
 };
 
 use replica::{Change, Replica, Write};
@@ -285,6 +286,42 @@ fn element_that_is_changed_twice_has_no_record() {
         draft.put(name, PayloadRef::Member, minter.mint(START_MS, None));
         assert_eq!(draft.record(&mut Vec::new()).is_some(), has_record);
     }
+}
+
+/// Returns a set with one member that `stamp` has put, in its packed form and as a record.
+fn set_put_by(stamp: Stamp) -> (Vec<u8>, Vec<u8>) {
+    let mut scratch = Scratch::default();
+    let mut draft = Draft::absent(&mut scratch);
+    draft.start_recording();
+    assert!(draft.ground(Kind::Set, || (Stamp::ZERO, 0)));
+    draft.put(b"a", PayloadRef::Member, stamp);
+    let mut packed = Vec::new();
+    let mut record = Vec::new();
+    assert!(draft.pack(&mut packed, &mut |_| Some(0)) && draft.record(&mut record).is_some());
+    (packed, record)
+}
+
+#[test]
+fn put_whose_dot_belongs_to_another_actor_is_refused() {
+    const SEQ_AT: usize = 1 + size_of::<u64>();
+    let stamp = Minter::new(ActorId::new(1)).mint(START_MS, None);
+    let (_, record) = set_put_by(stamp);
+    for (seq, is_valid) in [(1 << 61, true), (1 << 62, false)] {
+        // All other sequence numbers of a record are relative to this one.
+        let mut bytes = record[..SEQ_AT].to_vec();
+        varint::put(&mut bytes, seq);
+        bytes.extend_from_slice(&record[SEQ_AT + 1..]);
+        assert_eq!(WriteRecord::parse(&bytes, stamp.actor).is_ok(), is_valid);
+    }
+}
+
+#[test]
+fn put_is_not_spliced_below_a_seen_dot_of_its_writer() {
+    let stamp = Minter::new(ActorId::new(1)).mint(START_MS, None);
+    let (packed, _) = set_put_by(Stamp { seq: 9, ..stamp });
+    let key = Splice::open(&PackedEntry::new(&packed), &|_| stamp.actor).expect("it is visible");
+    let put = key.put(stamp.actor, b"b", PayloadRef::Member).expect("the writer has a run");
+    assert_eq!([8, 9, 10].map(|seq| put.precedes(Stamp { seq, ..stamp })), [false, false, true]);
 }
 
 proptest! {

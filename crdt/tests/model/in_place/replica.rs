@@ -222,18 +222,23 @@ impl Replica {
                     (Change::Put(number), Kind::Set | Kind::SortedSet | Kind::Map) => {
                         let put = key.put(writer, &name, payload(*kind, number))?;
                         assert_eq!(put.is_new(), !has_element(visible?, name[0]));
-                        (put.record(*stamp, &mut out), put.pack(*stamp, packed))
+                        (
+                            put.record(*stamp, &mut out).map(|record| record.to_entry()),
+                            put.pack(*stamp, packed),
+                        )
                     }
                     (_, Kind::String) | (Change::Add(_), _) => {
                         let Amount::Integer(by) = change.amount() else { return None };
                         let field = (*kind != Kind::String).then_some(&name[..]);
-                        let increment = key.increment(writer, field, by)?;
-                        assert_eq!(Some(increment.value().to_string().into()), text_of(&after, field));
-                        (increment.record(*stamp, &mut out), increment.pack(*stamp, packed))
+                        key.increment(writer, field, by, |increment, value| {
+                            assert_eq!(Some(value.to_string().into()), text_of(&after, field));
+                            let record = increment.record(*stamp, &mut out).map(|record| record.to_entry());
+                            (record, increment.pack(*stamp, packed))
+                        })?
                     }
                     _ => return None,
                 };
-                assert_eq!(record.map(|record| record.to_entry()), Some(sent.clone()));
+                assert_eq!(record, Some(sent.clone()));
                 Some(version)
             });
             spliced.iter().for_each(|(stored, version)| self.assert_holds_version(stored, *version, &after));

@@ -20,7 +20,7 @@ pub(super) enum Shortcut<'a> {
 /// How a write was made in place.
 #[derive(Clone, Copy)]
 pub(super) enum Rewritten {
-    /// Holds the counter's total, or the number of new fields.
+    /// Holds the value after an increment, or the number of new fields.
     ByShortcut(i64),
     ByDraft {
         was_visible: bool,
@@ -142,11 +142,12 @@ impl LocalWrite<'_, '_> {
         by: i64,
         packed: &mut Vec<u8>,
     ) -> Option<(u64, Stamp)> {
-        let increment = held.increment(self.replica.store.actor(), field, by)?;
-        let stamp = self.mint(held.newest());
-        self.outcome = Rewritten::ByShortcut(increment.value());
-        self.record = self.out.take().and_then(|out| increment.record(stamp, out));
-        Some((increment.pack(stamp, packed), stamp))
+        held.increment(self.replica.store.actor(), field, by, |increment, value| {
+            let stamp = self.mint(held.newest());
+            self.outcome = Rewritten::ByShortcut(value);
+            self.record = self.out.take().and_then(|out| increment.record(stamp, out));
+            (increment.pack(stamp, packed), stamp)
+        })
     }
 
     #[inline]
@@ -159,6 +160,9 @@ impl LocalWrite<'_, '_> {
     ) -> Option<(u64, Stamp)> {
         let put = held.put(self.replica.store.actor(), field, PayloadRef::Bytes(value))?;
         let stamp = self.mint(held.newest());
+        if !put.precedes(stamp) {
+            return None;
+        }
         self.outcome = Rewritten::ByShortcut(put.is_new().into());
         self.record = self.out.take().and_then(|out| put.record(stamp, out));
         Some((put.pack(stamp, packed), stamp))

@@ -136,8 +136,10 @@ impl Engine {
         change: impl Fn(&mut Editor<'_, '_>) -> Result<i64, E>,
     ) -> Result<Result<i64, E>, CacheError> {
         let mut edited = None;
-        let result = self.run_edit(key, edit, Some(shortcut), &mut |editor| edited = Some(change(editor)))?;
-        Ok(result.map(Ok).or(edited).unwrap_or_else(|| unreachable!("an edit that succeeds has run")))
+        match self.run_edit(key, edit, Some(shortcut), &mut |editor| edited = Some(change(editor)))? {
+            Some(result) => Ok(Ok(result)),
+            None => Ok(edited.unwrap_or_else(|| unreachable!("an edit that succeeds has run"))),
+        }
     }
 
     /// The non-generic body of [`edit`](Self::edit), so that it is compiled only once. Returns the result of the

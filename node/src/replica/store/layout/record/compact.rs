@@ -21,8 +21,8 @@ use bytes::{Buf, Bytes};
 use rumour_crdt::{Body, Dot, Entry, Header, Hlc, Stamp, VersionVector, varint};
 use smallvec::SmallVec;
 
+use super::InlineRegister;
 use super::packed::Packed;
-use super::{InlineRegister, allocated};
 use crate::replica::store::layout::actors::Actors;
 
 /// Maximum length of a value in a compact record. Longer values are stored separately, so that reads do not
@@ -148,30 +148,27 @@ impl Compact {
         Self(bytes.into())
     }
 
-    /// Copies an encoded record, into this one's allocation if that has about the right size.
+    /// Copies an encoded record, into this one's allocation if that has the same length.
     #[inline]
     pub(super) fn assign(&mut self, bytes: &[u8]) {
-        if allocated(self.len()) == allocated(bytes.len()) {
-            self.resized(bytes.len()).copy_from_slice(bytes);
+        if self.len() == bytes.len() {
+            self.0.copy_from_slice(bytes);
         } else {
             self.0 = bytes.into();
         }
     }
 
-    /// Changes the record's length, and returns its bytes. Those that fit stay as they are.
+    /// Returns the record's bytes after changing their number to `len`. Only the first `kept` keep their content.
     #[inline(always)]
-    pub(super) fn resized(&mut self, len: usize) -> &mut [u8] {
+    pub(super) fn reallocated_after(&mut self, kept: usize, len: usize) -> &mut [u8] {
         if self.len() != len {
-            self.reallocate(len);
+            // `realloc` is slower: it locks the arena, and copies bytes that are about to be replaced.
+            let mut record = Vec::with_capacity(len);
+            record.extend_from_slice(&self.0[..kept]);
+            record.resize(len, 0);
+            self.0 = record.into_boxed_slice();
         }
         &mut self.0
-    }
-
-    fn reallocate(&mut self, len: usize) {
-        let mut record = std::mem::take(&mut self.0).into_vec();
-        record.reserve_exact(len.saturating_sub(record.len()));
-        record.resize(len, 0);
-        self.0 = record.into_boxed_slice();
     }
 
     /// Returns whether this is a packed record. The methods for registers must not be used on such a record.

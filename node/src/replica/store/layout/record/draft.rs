@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use rumour_crdt::{ActorId, Draft, Entry, Hlc, Scratch, Splice, Stamp};
 
 use super::compact::Compact;
-use super::packed::{Head, Packed};
+use super::packed::{Head, Packed, list_writes};
 use super::{Record, Whole};
 use crate::replica::store::coherence::last_writes::LastWrites;
 use crate::replica::store::layout::actors::Actors;
@@ -60,10 +60,16 @@ impl SmallRecord<'_> {
             let key = Splice::open(&packed.entry, &|number| actors.get(number))?;
             out.clear();
             let (version, stamp) = change(&key, out)?;
-            let newest = key.newest().max(stamp);
-            packed.read_writes(key.newest(), actors, writes);
-            writes.note_stamps(by.writer, key.epoch(), newest, by.floor);
-            Packed::replace(compact, Head { version, writes, newest }, out, actors)?;
+            let entry_len = out.len();
+            // The only writer of a key stays its only one.
+            if !packed.has_one_writer() || key.newest().actor != by.writer {
+                let newest = key.newest().max(stamp);
+                packed.read_writes(key.newest(), actors, writes);
+                writes.note_stamps(by.writer, key.epoch(), newest, by.floor);
+                list_writes(writes, newest, actors, out)?;
+            }
+            let (entry, listed) = out.split_at(entry_len);
+            Packed::replace(compact, version, listed, entry);
             Some(version)
         })
     }

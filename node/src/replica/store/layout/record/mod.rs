@@ -373,7 +373,7 @@ impl Record {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(in crate::replica::store) fn version(&self, actors: &Actors) -> u64 {
         match self.form() {
             Form::Register(compact) => Entry::version_written(compact.stamp(actors)),

@@ -78,32 +78,31 @@ impl<'a> Packed<'a> {
         entry: impl FnOnce(&mut Vec<u8>, &mut Actors) -> bool,
     ) -> Option<()> {
         Compact::begin(out, PACKED, key, access);
-        let flags = head.write(out, actors)?;
+        out.extend_from_slice(&head.version.to_le_bytes());
+        let writes_at = out.len();
+        list_writes(head.writes, head.newest, actors, out)?;
+        let lists_writes = out.len() > writes_at;
         entry(out, actors).then_some(())?;
-        let (len, flags) = padded(out.len(), flags);
+        let (len, flags) = padded(out.len(), lists_writes);
         out.resize(len, 0);
         out[0] = flags;
         Some(())
     }
 
-    /// Replaces all that follows a record's key. `out` holds the new packed entry, and is used as a buffer.
+    /// Replaces all that follows a record's key. `writes` is what [`list_writes`] has appended.
     #[inline(always)]
-    pub(super) fn replace(
-        record: &mut Compact,
-        head: Head<'_>,
-        out: &mut Vec<u8>,
-        actors: &mut Actors,
-    ) -> Option<()> {
-        let entry_len = out.len();
-        let flags = head.write(out, actors)?;
-        let (entry, head) = out.split_at(entry_len);
-        let start = record.key_end();
-        let (len, flags) = padded(start + out.len(), flags);
-        let bytes = record.resized(len);
+    pub(super) fn replace(record: &mut Compact, version: u64, writes: &[u8], entry: &[u8]) {
+        let key_end = record.key_end();
+        let writes_at = key_end + size_of::<u64>();
+        let entry_at = writes_at + writes.len();
+        let (len, flags) = padded(entry_at + entry.len(), !writes.is_empty());
+        let bytes = record.reallocated_after(key_end, len);
         bytes[0] = flags;
-        bytes[start..][..head.len()].copy_from_slice(head);
-        bytes[start + head.len()..][..entry.len()].copy_from_slice(entry);
-        Some(())
+        bytes[key_end..writes_at].copy_from_slice(&version.to_le_bytes());
+        if !writes.is_empty() {
+            bytes[writes_at..entry_at].copy_from_slice(writes);
+        }
+        bytes[entry_at..][..entry.len()].copy_from_slice(entry);
     }
 
     /// Reads the bytes that follow the key.
@@ -117,6 +116,11 @@ impl<'a> Packed<'a> {
             writes = bytes.split_off(..usize::from(len));
         }
         Self { version, writes, entry: PackedEntry::new(bytes) }
+    }
+
+    /// Returns whether the last writes are only the entry's newest write.
+    pub(super) fn has_one_writer(&self) -> bool {
+        self.writes.is_none()
     }
 
     pub(super) fn stamp(&self, actors: &Actors) -> Stamp {
@@ -142,30 +146,32 @@ impl<'a> Packed<'a> {
     }
 }
 
-impl Head<'_> {
-    /// Appends these parts, and returns the record's flags. Returns `None` if the last writes take too many bytes.
-    #[inline(always)]
-    fn write(self, out: &mut Vec<u8>, actors: &mut Actors) -> Option<u8> {
-        out.extend_from_slice(&self.version.to_le_bytes());
-        if self.writes.as_slice() == [(self.newest.actor, self.newest.time)] {
-            return Some(PACKED);
-        }
-        let len_at = out.len();
-        out.push(0);
-        for (writer, time) in self.writes.as_slice() {
-            varint::put(out, actors.intern(*writer)?.into());
-            varint::put(out, zigzag(self.newest.time.bits().wrapping_sub(time.bits())));
-        }
-        out[len_at] = u8::try_from(out.len() - len_at - 1).ok()?;
-        Some(PACKED | LISTS_WRITES)
+/// Appends the last writes, unless they are only the entry's `newest` write. Returns `None` if they take too many bytes,
+/// or if a writer gets no number.
+pub(super) fn list_writes(
+    writes: &LastWrites,
+    newest: Stamp,
+    actors: &mut Actors,
+    out: &mut Vec<u8>,
+) -> Option<()> {
+    if writes.as_slice() == [(newest.actor, newest.time)] {
+        return Some(());
     }
+    let len_at = out.len();
+    out.push(0);
+    for (writer, time) in writes.as_slice() {
+        varint::put(out, actors.intern(*writer)?.into());
+        varint::put(out, zigzag(newest.time.bits().wrapping_sub(time.bits())));
+    }
+    out[len_at] = u8::try_from(out.len() - len_at - 1).ok()?;
+    Some(())
 }
 
 /// Returns the length and the flags of a record of `len` bytes after padding.
 #[inline(always)]
-fn padded(len: usize, flags: u8) -> (usize, u8) {
+fn padded(len: usize, lists_writes: bool) -> (usize, u8) {
     let padded = usable(len);
-    (padded, flags | ((padded - len) as u8) << PADDING_SHIFT)
+    (padded, PACKED | if lists_writes { LISTS_WRITES } else { 0 } | ((padded - len) as u8) << PADDING_SHIFT)
 }
 
 impl<'a> LazyEntry<'a> {
