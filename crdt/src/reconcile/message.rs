@@ -3,13 +3,12 @@
 //! Fixed-width numbers are little-endian. Data that follows bit-packed sets and digests starts at the next
 //! byte boundary. When nothing differs the first request is the only one, so it must be short.
 
-use unsigned_varint::{decode, encode};
-
 use super::Malformed;
 use super::bits::{BitReader, BitWriter};
 use super::sample::Sample;
 use super::sketch::{SHARES, Sum};
 use crate::merkle::Digests;
+use crate::varint;
 
 /// Maximum number of shared sums in one sketch: 6 MiB, enough for about 180,000 differences.
 pub(super) const SUMS_LIMIT: usize = 1 << 18;
@@ -78,7 +77,7 @@ impl Request {
         let mut bytes = vec![kind, *digest_bits as u8];
         bytes.extend(self.salt.to_le_bytes());
         bytes.extend(self.root.to_le_bytes());
-        bytes.extend(encode::usize(number, &mut encode::usize_buffer()));
+        varint::put(&mut bytes, number as u64);
         let mut bits = BitWriter::default();
         let is_all = self.slots.len() == domain.len();
         bits.number(u64::from(is_all), 1);
@@ -96,8 +95,9 @@ impl Request {
         let ([kind, digest_bits], bytes) = bytes.split_first_chunk().ok_or(SHORT)?;
         let (salt, bytes) = bytes.split_first_chunk().ok_or(SHORT)?;
         let salt = u32::from_le_bytes(*salt);
-        let (root, bytes) = word(bytes)?;
-        let (number, bytes) = decode::usize(bytes).map_err(|_| Malformed("has an invalid number"))?;
+        let (root, mut bytes) = word(bytes)?;
+        let number = varint::try_take(&mut bytes).and_then(|number| usize::try_from(number).ok());
+        let number = number.ok_or(Malformed("has an invalid number"))?;
         let mut bits = BitReader::new(bytes);
         let slots: Vec<u16> = match bits.number(1)? {
             0 => bits.set(domain.len())?.into_iter().map(|index| domain[index]).collect(),

@@ -67,7 +67,7 @@ fn lacks_brace(key: &[u8]) -> bool {
         zero_if_brace.wrapping_sub(ONES) & !zero_if_brace & (ONES << 7) != 0
     };
     let Some(last) = key.last_chunk().filter(|_| key.len() <= 64) else { return false };
-    !has_brace(last) && !key.as_chunks().0.iter().any(has_brace)
+    !has_brace(last) && !key[..key.len() - 1].as_chunks().0.iter().any(has_brace)
 }
 
 fn hash_tag(key: &[u8]) -> &[u8] {

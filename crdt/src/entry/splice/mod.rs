@@ -53,6 +53,7 @@ pub struct Splice<'a> {
     prefix: &'a [u8],
     /// The stamp of the latest contribution.
     latest: Stamp,
+    newest: Stamp,
     /// The contents after that stamp.
     contents: &'a [u8],
 }
@@ -75,6 +76,7 @@ impl<'a> Splice<'a> {
         let metadata = Metadata::unpack(flags, &mut from);
         let prefix = from.read_since(packed.rest);
         let latest = Contents::unpack_latest(kind, &mut from);
+        let newest = header.newest().max(latest);
         let contents = from.rest;
         (!metadata.is_in_doubt()).then_some(Self {
             kind,
@@ -85,6 +87,7 @@ impl<'a> Splice<'a> {
             numbers,
             prefix,
             latest,
+            newest,
             contents,
         })
     }
@@ -98,7 +101,7 @@ impl<'a> Splice<'a> {
     /// Returns [`Entry::newest`](crate::Entry::newest).
     #[inline]
     pub fn newest(&self) -> Stamp {
-        self.header.newest().max(self.latest)
+        self.newest
     }
 
     /// Appends the packed entry that results from a peer's record at `now_ms` (Unix milliseconds), and returns its

@@ -53,15 +53,14 @@ impl Engine {
         write: &mut Rewrite<'_, [u8]>,
     ) -> Option<Rewritten> {
         let replica = &*self.inner;
-        let mut buffer = RECORD.take();
         let changing = replica.store.changing(key);
-        let out = replica.fanout.has_peers().then_some(&mut buffer);
+        let mut buffer = replica.fanout.has_peers().then(|| RECORD.take());
         let mut local = LocalWrite {
             replica,
             now_ms,
             shortcut,
             write,
-            out,
+            out: buffer.as_mut(),
             record: None,
             outcome: Rewritten::ByShortcut(0),
             written_at: Hlc::ZERO,
@@ -78,7 +77,9 @@ impl Engine {
             };
             self.finish_write(key, written, changing);
         }
-        RECORD.set(buffer);
+        if let Some(buffer) = buffer {
+            RECORD.set(buffer);
+        }
         slot.map(|_| outcome)
     }
 }

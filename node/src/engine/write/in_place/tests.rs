@@ -91,6 +91,52 @@ fn local_writes_in_place_equal_those_of_a_writer() {
 }
 
 #[test]
+fn local_writes_between_those_of_peers_take_the_shortcut_and_equal_those_of_a_writer() {
+    let [quick, slow, peers @ ..] = [1, 1, 2, 3].map(|actor| engine_at(actor, NOW_MS));
+    let increment = |map: &mut Editor<'_, '_>, by| {
+        map.increment(b"count", Amount::Integer(by))?;
+        map.integer(b"count", |_| None).ok_or(CacheError::NotAnInteger)
+    };
+    let by_draft = Cell::new(0);
+    let write_by_shortcut = |engine: &Engine, by| {
+        let count = engine.add_to_field(b"map", b"count", by, |map| {
+            by_draft.set(by_draft.get() + 1);
+            increment(map, by)
+        });
+        let is_new = engine.put_field(b"map", b"name", b"ada", None);
+        (engine.add(b"counter", Edit::COUNTER, by), count.flatten(), is_new)
+    };
+    let send = |from: &Replica, to: &Replica| {
+        let brought = Delivery::ByReplication(EntrySender { actor: from.store.actor(), read: Hlc::MAX });
+        from.export().into_iter().for_each(|(key, entry)| _ = to.apply(&key, entry, brought));
+    };
+
+    for round in 0..40 {
+        // The sums grow in length, so that the records outgrow their allocations.
+        let by = (-2_i64).pow(round);
+        let peer = &peers[round as usize % 2];
+        send(&quick, peer);
+        assert!(matches!(write_by_shortcut(&peer.engine(), 1), (Ok(_), Ok(_), Ok(_))));
+        send(peer, &quick);
+        send(peer, &slow);
+
+        let slow_engine = slow.engine();
+        let edit_map = |change: &dyn Fn(&mut Editor<'_, '_>) -> Result<i64, CacheError>| {
+            slow_engine
+                .write(b"map", |writer| change(&mut Editor::Writer { writer, kind: Kind::Map }))
+                .flatten()
+        };
+        let count = edit_map(&|map| increment(map, by));
+        let is_new = edit_map(&|map| map.put(b"name", PayloadRef::Bytes(b"ada")).map(i64::from));
+        let total = slow_engine.write(b"counter", |key| key.add(by)).flatten();
+        assert_eq!(write_by_shortcut(&quick.engine(), by), (total, count, is_new.map(|added| added == 1)));
+        assert_same(&quick, &slow);
+        assert_eq!(quick.store.memory_use().used_bytes, slow.store.memory_use().used_bytes);
+    }
+    assert_eq!(by_draft.get(), 3, "only the first increment of each writer takes a draft");
+}
+
+#[test]
 fn overwritten_values_equal_those_of_a_writer() {
     let [quick, slow, peer] = [1, 1, 2].map(|actor| engine_at(actor, NOW_MS));
     let mut rng = SmallRng::seed_from_u64(3);
