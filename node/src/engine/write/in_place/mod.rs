@@ -2,8 +2,9 @@
 //! cover it.
 //!
 //! A fast path must save 5 % of the CPU on its own workload. With `redis-benchmark -P 16 -c 20 -r 20000` and 100-byte
-//! values on 2 cores, the shortcuts saved 11 % for `SET`, 21 % for `INCR` and 26 % for `HSET`. Unstored writes saved
-//! 19 % at one of five nodes. These are medians of four or five pairs of runs, which differed widely.
+//! values on 2 cores, the shortcut saved 11 % for `SET`, and unstored writes saved 19 % at one of five nodes. With
+//! `bench/run valkey`, splices saved 20 % for `writers/incr`, 30 % for `writers/hset` and 40 % for `three/hincrby`,
+//! together with cheaper stored records. These are medians of four or five rounds, which differed widely.
 
 mod lists;
 mod local_write;
