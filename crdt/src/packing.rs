@@ -73,8 +73,8 @@ impl Base {
         (base, &numbers[..numbers.len() - from.len()])
     }
 
-    /// Packs and returns a base with the same actors and their packed `numbers`, whose stamp is `stamp`. Its actor must
-    /// be one of them, and changes places with the first.
+    /// Writes a copy of this base that has `stamp` as its stamp, and returns the copy. The actor of `stamp` must be
+    /// listed already, and changes places with the first one. `numbers` is the packed list that `unpack` returned.
     #[inline(always)]
     pub(crate) fn repack_at(&self, stamp: Stamp, numbers: &[u8], out: &mut Vec<u8>) -> Self {
         let mut base = Self { stamp, ..self.clone() };

@@ -83,6 +83,7 @@ pub(super) struct Opened<'a> {
 }
 
 /// What a record states about its contributions.
+#[derive(Clone, Copy)]
 pub(super) struct Contributions {
     pub(super) kind: Kind,
     pub(super) is_whole: bool,
@@ -407,7 +408,9 @@ pub(super) fn write(
     header.pack_flags(out, flags);
     base.encode_before(out, |to| {
         header.pack(to);
-        if let Some(Contributions { latest, .. }) = contributions.filter(|_| flags & ONLY_EXPIRY == 0) {
+        if flags & ONLY_EXPIRY == 0
+            && let Some(Contributions { latest, .. }) = contributions
+        {
             to.stamp(latest);
             data(to)?;
         }

@@ -14,9 +14,9 @@ pub struct SplicedIncrement<'a> {
     /// The element that has the counter, unless the key is the counter.
     element: Option<(&'a ElementSite<'a>, &'a CountedElement<'a>)>,
     shares: &'a [PlainShare],
-    /// The index of the share that is continued.
+    /// The index of the writer's share, to which the increment adds.
     index: usize,
-    /// The sum of that share after the increment.
+    /// The sum of the writer's share after the increment.
     pub(super) sum: i64,
 }
 
@@ -48,7 +48,7 @@ impl Splice<'_> {
         })
     }
 
-    /// Merges the increment of the write `stamp`. `from` is at the shares of its record.
+    /// Merges a peer's increment. `from` reads the shares of its record next.
     #[inline(always)]
     pub(super) fn merge_increment(
         &self,

@@ -34,7 +34,7 @@ impl Splice<'_> {
         SplicedPut::new(self, writer, name, value).filter(SplicedPut::continues_run)
     }
 
-    /// Merges the put of the write `stamp`, given the seen dots of its record. `from` is at the put.
+    /// Merges a peer's put. `ranges` are the seen dots of its record, and `from` reads the put's stamp and value next.
     #[inline(always)]
     pub(super) fn merge_put(
         &self,

@@ -213,7 +213,8 @@ fn keys_with_several_writers_change_in_one_pass_as_entries_do() {
 #[test]
 fn random_writes_of_one_element_change_in_one_pass_as_entries_do() {
     for kind in [Kind::String, Kind::Set, Kind::Map, Kind::SortedSet] {
-        let (mut coverage, mut runner) = (Coverage::default(), TestRunner::deterministic());
+        let mut coverage = Coverage::default();
+        let mut runner = TestRunner::deterministic();
         for _ in 0..60 {
             let mut steps = history(kind, 2).new_tree(&mut runner).expect("nothing is filtered").current();
             for step in &mut steps {
