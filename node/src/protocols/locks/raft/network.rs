@@ -18,15 +18,19 @@ use rumour_transport::Peer;
 use tokio::time::timeout;
 
 use super::wire::{Append, Candidacy, Message, Meta, RaftRequest, Response, Vote, position};
-use super::{CommitProgress, HEARTBEAT_MS, Types, time_for};
-use crate::base::timeouts::STALL_TIMEOUT;
+use super::{CommitProgress, ELECTION_MS, Types, time_for};
+use crate::base::timeouts::{LAG_LIMIT, STALL_TIMEOUT};
 use crate::cluster::lock_group::Image;
 use crate::protocols::peers::{Peers, Rpc};
 
 /// How long the receiver may take to install a snapshot.
 const INSTALL_TIMEOUT: Duration = STALL_TIMEOUT;
-/// The next heartbeat waits for the previous one, so a heartbeat that hangs must end well before the follower's election.
-const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(2 * HEARTBEAT_MS);
+/// How long a request without entries may take: the longest supported round trip, and as long again for the peer.
+const HEARTBEAT_TIMEOUT: Duration = LAG_LIMIT.saturating_mul(2);
+const _: () = assert!(
+    HEARTBEAT_TIMEOUT.as_millis() < ELECTION_MS.0 as u128,
+    "the next heartbeat waits for one that hangs, and must be sent before the follower's election"
+);
 /// How long the news of a commit waits for the next entries, which carry it too.
 const COMMIT_DELAY: Duration = Duration::from_millis(5);
 
