@@ -1,4 +1,4 @@
-# Three nodes on one machine. Copy this file beside a folder `etc` with the keys and users: see docs/deploying.md.
+# Three nodes on one machine. Copy this file beside a folder `etc` with the keys and users: see docs/operate/deploying.md.
 name: rumour
 
 x-node: &node
@@ -21,7 +21,8 @@ x-node: &node
     start_period: 10m
 
 x-settings: &settings
-  RUMOUR_PRESET: one-redis
+  # For a shared cache, put `RUMOUR_PRESET=` into a file `.env` beside this one.
+  RUMOUR_PRESET: ${RUMOUR_PRESET-one-redis}
   RUMOUR_SEEDS: rumour-1:7400,rumour-2:7400,rumour-3:7400
   RUMOUR_BOOTSTRAP_EXPECT: "2"
   RUMOUR_KEY_FILE: /etc/rumour/cluster.key

@@ -1,4 +1,4 @@
-# Rendered from deploy/helm/rumour by `deploy/check --render`. It needs an image and two Secrets: see docs/deploying.md.
+# Rendered from deploy/helm/rumour by `deploy/check --render`. It needs an image and two Secrets: see docs/operate/deploying.md.
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,4 +1,4 @@
-//! Runs the `sh` blocks of `docs/tutorial.md` in one shell, and compares their output with its `text` blocks.
+//! Runs the `sh` blocks of `docs/start/tutorial.md` in one shell, and compares their output with its `text` blocks.
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -22,7 +22,8 @@ impl Drop for Shell {
 #[test]
 fn tutorial_runs_as_written() {
     let base = free_ports(23);
-    let mut page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/tutorial.md")).unwrap();
+    let mut page =
+        fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/start/tutorial.md")).unwrap();
     for offset in 0..23 {
         for before in [' ', ':'] {
             page = page.replace(&format!("{before}{}", 7400 + offset), &format!("{before}{}", base + offset));

@@ -1,5 +1,5 @@
 //! Scenario files: a cluster, its links, its clients and its faults, described in TOML, and the figures that a run
-//! measures. `docs/simulator.md` in the repository describes the format.
+//! measures. `docs/reference/scenarios.md` describes the format.
 //!
 //! ```
 //! use rumour_sim::study::Study;

@@ -1,2 +1,2 @@
-# For deploy/check: the recipe of docs/deploying.md.
+# For deploy/check: the recipe of docs/operate/deploying.md.
 preset: one-redis

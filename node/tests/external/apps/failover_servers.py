@@ -84,7 +84,7 @@ class Rumour(Cluster, WithSentinels):
         super().__init__(binary, folder)
         self.sentinel_ports = free_ports(NODES)
         # The clients get only the permissions that the guide gives to an application.
-        [rules] = re.findall(r"^user app on .*?(~.*)", (ROOT / "docs/deploying.md").read_text(), re.MULTILINE)
+        [rules] = re.findall(r"^user app on .*?(~.*)", (ROOT / "docs/operate/deploying.md").read_text(), re.MULTILINE)
         (folder / "users.acl").write_text(f"user default on nopass {rules}\n")
 
     def command(self, node: int) -> list[str]:

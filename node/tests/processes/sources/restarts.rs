@@ -35,7 +35,7 @@ fn the_unit_and_the_docker_recipe_restart_after_every_failure() {
     let read = |path| std::fs::read_to_string(format!("{}/../{path}", env!("CARGO_MANIFEST_DIR"))).unwrap();
     let unit = read("deploy/systemd/rumour.service");
     assert!(unit.contains("\nRestart=on-failure\n") && !unit.contains("\nRestartPreventExitStatus"));
-    let page = read("docs/deploying.md");
+    let page = read("docs/operate/deploying.md");
     assert!(page.contains("--restart unless-stopped") && page.contains("RUMOUR_STAY_AFTER_LEAVE=true"));
 }
 

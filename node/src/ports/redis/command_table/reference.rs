@@ -21,8 +21,8 @@ const HEAD: &str = "\
 
 <!-- Generated from the code. To update: UPDATE_EXPECT=1 cargo test --workspace reference -->
 
-These commands extend the [Redis commands](../redis.md). The guides to [caching](../caching.md), \
-[consistency](../consistency.md) and [namespaces](../running.md#namespaces) show how to use them.
+These commands extend the [Redis commands](redis.md). The guides to [caching](../guides/caching.md), \
+[consistency](../concepts/modes.md) and [namespaces](namespaces.md#namespaces) show how to use them.
 ";
 
 const UNSUPPORTED_HEAD: &str = "

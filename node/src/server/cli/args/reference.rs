@@ -12,7 +12,7 @@ const HEAD: &str = "\
 <!-- Generated from the code. To update: UPDATE_EXPECT=1 cargo test --workspace reference -->
 
 Each setting of `rumour run` has a flag, an environment variable and a key in `rumour.toml`, in this order \
-of [precedence](../running.md#settings). [Namespaces](../running.md#namespaces) and [sources](../sources.md) \
+of [precedence](../operate/configuring.md). [Namespaces](namespaces.md#namespaces) and [sources](../guides/sources.md) \
 are tables that only the file has.
 
 Whitespace around a value is ignored, except in a path from a flag or a variable. Keywords may be in upper \
