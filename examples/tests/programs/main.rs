@@ -1,6 +1,7 @@
-//! Runs the example programs and checks their output.
+//! Runs the example programs and the examples of the manual, and checks their output.
 
-#[path = "../../node/tests/support/mod.rs"]
+mod manual;
+#[path = "../../../node/tests/support/mod.rs"]
 mod shared;
 
 use std::process::Command;

@@ -1,0 +1,45 @@
+//! Writes each Rust example of the manual to a file of its own, which `tests/programs/manual.rs` includes and runs.
+//!
+//! The file is named after the page and the example's last function, as in `caching-load_user.rs`.
+
+use std::error::Error;
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+const FOLDERS: [&str; 2] = ["../docs/guides", "../docs/reference"];
+
+fn main() -> Result<(), Box<dyn Error>> {
+    let out = PathBuf::from(env::var("OUT_DIR")?);
+    let mut names = Vec::new();
+    for folder in FOLDERS {
+        println!("cargo::rerun-if-changed={folder}");
+        for page in fs::read_dir(folder)? {
+            names.extend(write_examples(&page?.path(), &out)?);
+        }
+    }
+    Ok(fs::write(out.join("examples.txt"), names.join("\n"))?)
+}
+
+/// Returns the names of the files that it has written.
+fn write_examples(page: &Path, out: &Path) -> Result<Vec<String>, Box<dyn Error>> {
+    let stem = page.file_stem().unwrap_or_default().to_string_lossy();
+    let text = fs::read_to_string(page)?.replace("\r\n", "\n");
+    let mut names = Vec::new();
+    for code in text.split("```").filter_map(|block| block.strip_prefix("rust\n")) {
+        // A whole file belongs to a crate outside the checkout, which `.ci/release manual` builds.
+        if code.lines().next().is_some_and(|line| line.ends_with(".rs")) {
+            continue;
+        }
+        let function = last_function(code).ok_or_else(|| format!("an example in {stem} has no function"))?;
+        let name = format!("{stem}-{function}.rs");
+        fs::write(out.join(&name), code)?;
+        names.push(name);
+    }
+    Ok(names)
+}
+
+fn last_function(code: &str) -> Option<&str> {
+    let signature =
+        code.lines().rev().find_map(|line| line.trim_start_matches("async ").strip_prefix("fn "))?;
+    signature.split('(').next()
+}
