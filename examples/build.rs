@@ -9,12 +9,21 @@ use std::{env, fs};
 const FOLDERS: [&str; 2] = ["../docs/guides", "../docs/reference"];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let out = PathBuf::from(env::var("OUT_DIR")?);
+    let out = PathBuf::from(env::var("OUT_DIR")?).join("manual");
+    // An example that the manual no longer has must not compile from an earlier build.
+    if out.exists() {
+        fs::remove_dir_all(&out)?;
+    }
+    fs::create_dir(&out)?;
+
     let mut names = Vec::new();
     for folder in FOLDERS {
         println!("cargo::rerun-if-changed={folder}");
         for page in fs::read_dir(folder)? {
-            names.extend(write_examples(&page?.path(), &out)?);
+            let page = page?.path();
+            if page.extension().is_some_and(|extension| extension == "md") {
+                names.extend(write_examples(&page, &out)?);
+            }
         }
     }
     Ok(fs::write(out.join("examples.txt"), names.join("\n"))?)
@@ -32,6 +41,9 @@ fn write_examples(page: &Path, out: &Path) -> Result<Vec<String>, Box<dyn Error>
         }
         let function = last_function(code).ok_or_else(|| format!("an example in {stem} has no function"))?;
         let name = format!("{stem}-{function}.rs");
+        if out.join(&name).exists() {
+            return Err(format!("two examples in {stem} end with the function {function}").into());
+        }
         fs::write(out.join(&name), code)?;
         names.push(name);
     }

@@ -1,12 +1,15 @@
 //! Runs the Rust examples of the manual, which `build.rs` extracts, and checks what the pages say of them.
 
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+
 use rumour::Node;
 
 /// Declares a test in a module of its own, beside the items of an example.
 macro_rules! example {
     ($module:ident, $file:literal, |$node:ident| $check:block) => {
         mod $module {
-            include!(concat!(env!("OUT_DIR"), "/", $file));
+            include!(concat!(env!("OUT_DIR"), "/manual/", $file));
 
             #[tokio::test]
             async fn works_as_described() -> anyhow::Result<()> {
@@ -18,16 +21,30 @@ macro_rules! example {
     };
 }
 
+/// Sends a request, and returns all that the server sends until it closes the connection.
+async fn exchange(server: SocketAddr, request: &'static str) -> anyhow::Result<String> {
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    // The server needs this task's thread meanwhile.
+    std::thread::spawn(move || {
+        let mut client = TcpStream::connect(server).unwrap();
+        client.write_all(request.as_bytes()).unwrap();
+        let mut response = String::new();
+        client.read_to_string(&mut response).unwrap();
+        sender.send(response)
+    });
+    Ok(receiver.await?)
+}
+
 #[test]
 fn every_example_has_a_test() {
     let tests = include_str!("manual.rs");
-    for file in include_str!(concat!(env!("OUT_DIR"), "/examples.txt")).lines() {
+    for file in include_str!(concat!(env!("OUT_DIR"), "/manual/examples.txt")).lines() {
         assert!(tests.contains(&format!("{file}\"")), "add a test that includes {file}");
     }
 }
 
 mod local_node {
-    include!(concat!(env!("OUT_DIR"), "/embedding-main.rs"));
+    include!(concat!(env!("OUT_DIR"), "/manual/embedding-main.rs"));
 
     #[test]
     fn works_as_described() {
@@ -96,30 +113,22 @@ example!(crdt_value, "rust-types-fill_cart.rs", |node| {
 });
 
 example!(web_service, "web-services-app.rs", |node| {
-    use std::io::{Read, Write};
-
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-    let mut client = std::net::TcpStream::connect(listener.local_addr()?)?;
+    let server = listener.local_addr()?;
     tokio::spawn(axum::serve(listener, app(&node)).into_future());
-    let (sender, receiver) = tokio::sync::oneshot::channel();
-    std::thread::spawn(move || {
-        let mut response = String::new();
-        client.write_all(b"GET /news HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n\r\n").unwrap();
-        client.read_to_string(&mut response).unwrap();
-        sender.send(response)
-    });
-    let response = receiver.await?;
+    let request = "GET /news HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n\r\n";
+    let response = super::exchange(server, request).await?;
     assert!(response.contains("cache-status") && response.contains("all is well"), "{response}");
 });
 
 example!(redis_port, "features-open_redis_port.rs", |node| {
-    let mut config = RedisConfig::default();
-    config.addr.set_port(0);
-    open_redis_port(&node, config).await?;
+    let addr = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+    open_redis_port(&node, RedisConfig { addr, ..RedisConfig::default() }).await?;
+    assert_eq!(super::exchange(addr, "PING\r\nQUIT\r\n").await?, "+PONG\r\n+OK\r\n");
 });
 
 mod two_nodes {
-    include!(concat!(env!("OUT_DIR"), "/features-start_two.rs"));
+    include!(concat!(env!("OUT_DIR"), "/manual/features-start_two.rs"));
 
     #[tokio::test]
     async fn works_as_described() {
@@ -131,7 +140,7 @@ mod two_nodes {
 }
 
 mod worker {
-    include!(concat!(env!("OUT_DIR"), "/workers-start_worker.rs"));
+    include!(concat!(env!("OUT_DIR"), "/manual/workers-start_worker.rs"));
 
     #[tokio::test]
     async fn works_as_described() {

@@ -40,12 +40,13 @@ def unchecked_examples() -> Iterator[str]:
     walked = {TUTORIAL, *(page for walk in WALKS.values() for page in walk.pages)}
     for name in git("ls-files", "README.md", "docs/start", "docs/concepts", "docs/guides", "docs/operate"):
         for block in blocks(ROOT / name):
-            # `examples/tests/programs/manual.rs` runs the Rust examples that are not whole files.
-            is_rust_fragment = block.language == "rust" and not block.file_name()
             if check := block.value_of("by"):
                 if not (ROOT / check).exists():
                     yield f"{block.place}: the check {check} does not exist"
-            elif name not in walked and not is_rust_fragment and block.language != "mermaid":
+            elif block.language == "rust" and not block.file_name():
+                if block.words or not name.startswith("docs/guides/"):
+                    yield f"{block.place}: examples/build.rs extracts only the plain Rust blocks of guides"
+            elif name not in walked and block.language != "mermaid":
                 yield f"{block.place}: add the page to a walk in walks.py"
 
 

@@ -77,7 +77,7 @@ def run_block(machines: Machines, block: Block) -> None:
         check_settings(machines, block, "--config fragment")
     elif block.language == "acl":
         check_settings(machines, block, "--redis-users-file fragment")
-    elif block.language not in ("rust", "text", "mermaid"):
+    elif block.language not in ("rust", "mermaid"):
         raise ExampleFailed(f"{block.place}: no check runs a block of this language")
 
 
