@@ -25,14 +25,16 @@ macro_rules! example {
 async fn exchange(server: SocketAddr, request: &'static str) -> anyhow::Result<String> {
     let (sender, receiver) = tokio::sync::oneshot::channel();
     // The server needs this task's thread meanwhile.
-    std::thread::spawn(move || {
-        let mut client = TcpStream::connect(server).unwrap();
-        client.write_all(request.as_bytes()).unwrap();
-        let mut response = String::new();
-        client.read_to_string(&mut response).unwrap();
-        sender.send(response)
-    });
-    Ok(receiver.await?)
+    std::thread::spawn(move || sender.send(exchange_blocking(server, request)));
+    Ok(receiver.await??)
+}
+
+fn exchange_blocking(server: SocketAddr, request: &str) -> std::io::Result<String> {
+    let mut client = TcpStream::connect(server)?;
+    client.write_all(request.as_bytes())?;
+    let mut response = String::new();
+    client.read_to_string(&mut response)?;
+    Ok(response)
 }
 
 #[test]
