@@ -29,7 +29,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(fs::write(out.join("examples.txt"), names.join("\n"))?)
 }
 
-/// Returns the names of the files that it has written.
+/// Writes the examples of one page into the folder `out`, and returns the names of their files.
 fn write_examples(page: &Path, out: &Path) -> Result<Vec<String>, Box<dyn Error>> {
     let stem = page.file_stem().unwrap_or_default().to_string_lossy();
     let text = fs::read_to_string(page)?.replace("\r\n", "\n");

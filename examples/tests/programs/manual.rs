@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 
 use rumour::Node;
 
-/// Declares a test in a module of its own, beside the items of an example.
+/// Includes an example's file in a new module, with a test that runs `$check` against a local node.
 macro_rules! example {
     ($module:ident, $file:literal, |$node:ident| $check:block) => {
         mod $module {
@@ -24,7 +24,7 @@ macro_rules! example {
 /// Sends a request, and returns all that the server sends until it closes the connection.
 async fn exchange(server: SocketAddr, request: &'static str) -> anyhow::Result<String> {
     let (sender, receiver) = tokio::sync::oneshot::channel();
-    // The server needs this task's thread meanwhile.
+    // The server runs on the test's only thread, so the blocking client needs another.
     std::thread::spawn(move || sender.send(exchange_blocking(server, request)));
     Ok(receiver.await??)
 }
@@ -70,8 +70,17 @@ example!(refresh, "caching-refresh_user.rs", |node| {
 });
 
 example!(tags, "caching-invalidate_pages.rs", |node| {
-    invalidate_pages(&node.cache()).await?;
-    assert_eq!(node.cache().get("page:/ada").await?, None);
+    let cache = node.cache();
+    // Each of the first three keys matches only one of the example's invalidations.
+    cache.set("profile", "old").tags(["user:42"]).await?;
+    for key in ["page:/home", "user:7:feed", "unrelated"] {
+        cache.set(key, "old").await?;
+    }
+    invalidate_pages(&cache).await?;
+    for key in ["profile", "page:/home", "user:7:feed"] {
+        assert_eq!(cache.get(key).await?, None, "{key}");
+    }
+    assert_eq!(cache.get("unrelated").await?, Some("old".into()));
 });
 
 example!(dependencies, "caching-rename_user.rs", |node| {
@@ -81,7 +90,7 @@ example!(dependencies, "caching-rename_user.rs", |node| {
 
 example!(lock, "locks-run_once.rs", |node| {
     run_once(&node.cache()).await?;
-    // The first run has released the lock.
+    // A second run would time out if the first had kept the lock.
     run_once(&node.cache()).await?;
 });
 
