@@ -120,7 +120,10 @@ impl Runtime {
         let is_new =
             self.addresses.dial_plan.lock().failed(addr, error.to_string(), Instant::now(), &mut *rng);
         drop(rng);
-        if is_new && !is_expected_at_stop(error) {
+        if *error == DialError::Timeout && self.transport.peer_at(addr).is_some() {
+            // The peer has connected to this node meanwhile.
+            self.addresses.dial_plan.lock().succeeded(addr);
+        } else if is_new && !is_expected_at_stop(error) {
             tracing::warn!(%addr, "cannot connect to a peer: {error}");
         } else {
             tracing::debug!(%addr, "cannot connect to a peer: {error}");

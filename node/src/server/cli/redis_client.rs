@@ -135,7 +135,7 @@ impl Connection {
         let (socket, mut clone) =
             connect(addr).and_then(|socket| Ok((socket.try_clone()?, socket))).map_err(|error| {
                 Failure::failed(format!(
-                    "no node answers at {addr}: {error}; give its Redis port with --redis"
+                    "no node answers at {addr}: {error}; check that it runs, and that --redis names its Redis port"
                 ))
             })?;
         let stream: Box<dyn Stream> = match &login.tls {
