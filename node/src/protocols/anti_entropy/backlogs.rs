@@ -61,7 +61,10 @@ impl SyncService {
 
     /// Returns whether a backlog is on its way to or from a peer.
     pub(crate) async fn is_peer_behind(&self, link: &Peer) -> bool {
-        self.facts(link).may_leave_to_logs() && self.query(link).await.is_ok_and(|reply| reply.has_backlog)
+        // The peer's reply leaves out this node's own backlog.
+        self.facts(link).may_leave_to_logs()
+            && (self.backlog_age(link).is_some()
+                || self.query(link).await.is_ok_and(|reply| reply.has_backlog))
     }
 
     /// Returns whether a session is sending what the log has dropped. One that waits does not count, or two writers
@@ -84,12 +87,17 @@ impl SyncService {
     }
 
     fn expect_returns(&self) {
-        let mut members = self.replica.cluster.lock().other_members();
-        members.retain(|(member, is_dead)| !is_dead && self.peers.by_incarnation(*member).is_none());
-        if !members.is_empty() && self.is_large() {
-            let absent = Vec::from_iter(members.iter().map(|(member, _)| ActorId::new(*member)));
+        let absent = self.absent_members();
+        if !absent.is_empty() && self.is_large() {
             self.gate().expect_returns(&absent, Instant::now());
         }
+    }
+
+    /// Returns the members that are neither connected nor known to be dead.
+    pub(super) fn absent_members(&self) -> Vec<ActorId> {
+        let mut members = self.replica.cluster.lock().other_members();
+        members.retain(|(member, is_dead)| !is_dead && self.peers.by_incarnation(*member).is_none());
+        members.into_iter().map(|(member, _)| ActorId::new(member)).collect()
     }
 
     /// Notifies the peers for which this node has a backlog, or had one when they were `notified`. Returns the former.

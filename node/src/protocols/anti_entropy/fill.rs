@@ -114,20 +114,19 @@ impl SyncService {
         }
     }
 
-    /// Returns the members that are better sources than `link`: by their zone first, then by their round trip.
-    pub(super) fn nearer_than(&self, link: &Peer, includes_unconnected: bool) -> Vec<ActorId> {
+    /// Returns the connected members that are better sources than `link`: by their zone first, then by their round trip.
+    pub(super) fn nearer_than(&self, link: &Peer) -> Vec<ActorId> {
         let peers = self.peers.connected();
-        let me = &self.peers.me.node;
         let cluster = self.replica.cluster.lock();
         let Some(configuration) = cluster.configuration() else { return Vec::new() };
         let zone_of = |node| cluster.share(node).map(|share| &share.zone);
-        let distance = (zone_of(link.node()) != zone_of(me), is_far(link));
-        let others = configuration.members().iter().filter(|it| it.node != *me && it.node != *link.node());
-        let nearer = others.filter(|member| {
-            let peer = peers.iter().find(|peer| peer.info().incarnation == member.incarnation);
-            (peer.is_some() || includes_unconnected)
-                && (Some(&member.zone) != zone_of(me), peer.is_some_and(is_far)) < distance
+        let own_zone = zone_of(&self.peers.me.node);
+        let distance = (zone_of(link.node()) != own_zone, is_far(link));
+        let nearer = configuration.members().iter().filter_map(|member| {
+            let peer = peers.iter().find(|peer| peer.info().incarnation == member.incarnation)?;
+            let is_nearer = (Some(&member.zone) != own_zone, is_far(peer)) < distance;
+            (is_nearer && peer.node() != link.node()).then(|| actor_of(peer))
         });
-        nearer.map(|member| ActorId::new(member.incarnation)).collect()
+        nearer.collect()
     }
 }

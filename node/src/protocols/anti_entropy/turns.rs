@@ -24,7 +24,7 @@ pub(super) const DEFERRED: &str = "a log or a copy is delivering the differences
 const LARGE_BYTES: u64 = 256 * 1024;
 /// The round-trip time from which a peer counts as being in another region.
 const FAR: Duration = Duration::from_millis(30);
-/// How long a fill waits for a member of its own zone to connect.
+/// How long a large fill waits for the other members to connect.
 const CONNECT_PATIENCE: Duration = QUICK_REPLY_TIMEOUT;
 /// The bounds of the pause between two queries, which grows with the wait.
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -196,8 +196,13 @@ impl SyncService {
                 return Some(Turn::Copy);
             }
             if reply.is_large {
+                // An absent member may be a nearer source. It may also be editing a large string that it does not log for
+                // this node yet, and would then have to send it whole again.
+                if age < CONNECT_PATIENCE && !self.absent_members().is_empty() {
+                    return None;
+                }
                 // A copy ignores the peer's own fill, or two nodes would wait for each other.
-                let nearer = self.nearer_than(link, age < CONNECT_PATIENCE);
+                let nearer = self.nearer_than(link);
                 self.request_copy(&nearer);
                 let has_begun = self.gate().try_begin_copy(actor_of(link), &nearer, Instant::now());
                 return has_begun.then_some(Turn::Copy);

@@ -102,6 +102,7 @@ impl LinkPlan {
         let world = self.owners.into_iter().fold(world.clone(), World::with_replicas);
         let cluster = Cluster::new(world, self.zones.len(), tuning, Writers::Anyone);
         cluster.stop_watching();
+        cluster.trace_unwatched();
         cluster.place_in_zones(&self.zones);
         cluster
     }
