@@ -126,6 +126,8 @@ pub(super) struct Primaries {
     /// The offered slots for which no known candidate precedes this node.
     first: SlotSet,
     claiming: SlotSet,
+    /// When the latest round of announcements began.
+    round_began_ms: u64,
     leads: SlotSet,
     /// The slots that this node led when a member connected, and for which it has been first ever since.
     reclaimed: SlotSet,
@@ -189,6 +191,7 @@ impl Primaries {
             has_offered: false,
             first: SlotSet::none(),
             claiming: SlotSet::none(),
+            round_began_ms: now_ms,
             leads: SlotSet::none(),
             reclaimed: SlotSet::none(),
             reclaimed_at_ms: 0,
@@ -368,6 +371,7 @@ impl Primaries {
         let may_claim = self.knows_all() && !self.awaits_lease();
         let unclaimed = if may_claim { without(self.first.clone(), &self.leads) } else { SlotSet::none() };
         self.claiming = self.catch_ups.iter().map(|catch_up| &catch_up.slots).fold(unclaimed, without);
+        self.round_began_ms = self.now_ms;
         let is_claim = !self.claiming.is_empty();
         (std::mem::take(&mut self.has_news) || is_claim || !self.knows_all()).then_some(is_claim)
     }

@@ -19,8 +19,9 @@ const RECONNECTION_MS: u64 = 1_500;
 pub(super) const CATCH_UP_PATIENCE_MS: u64 = 5_000;
 /// Like `CATCH_UP_PATIENCE_MS`, in a cache that evicts. Its sessions are slow, and may miss any key anyway.
 const CATCH_UP_PATIENCE_EVICTING_MS: u64 = 1_000;
-/// Limits the patience of a catch-up that follows others. Commands wait only 10 s for it and its two claims.
-pub(super) const CATCH_UP_LIMIT_MS: u64 = 7_000;
+/// The longest time from the start of a claim to the end of its catch-up's patience. Commands wait only 10 s, and the
+/// second claim can take 3 s.
+pub(super) const CATCH_UP_LIMIT_MS: u64 = 6_500;
 
 /// A sync session that is due. Only a session that starts after this was issued counts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -162,7 +163,10 @@ impl Primaries {
         let patience_ms = if self.evicts { CATCH_UP_PATIENCE_EVICTING_MS } else { CATCH_UP_PATIENCE_MS };
         // Only one session runs with each member, so those of earlier catch-ups come first.
         let start_ms = self.catch_ups.iter().map(|earlier| earlier.deadline_ms).fold(self.now_ms, u64::max);
-        let deadline_ms = (start_ms + patience_ms).min(self.now_ms + CATCH_UP_LIMIT_MS);
+        // Even after a very slow claim, the sessions get some time.
+        let latest_ms =
+            (self.round_began_ms + CATCH_UP_LIMIT_MS).max(self.now_ms + CATCH_UP_PATIENCE_EVICTING_MS);
+        let deadline_ms = (start_ms + patience_ms).min(latest_ms);
         self.sync_round += 1;
         let round = self.sync_round;
         self.catch_ups.push(CatchUp { slots, deadline_ms, round, voters, unsynced, synced });

@@ -35,6 +35,9 @@ struct Net {
     /// Whether sync sessions and releases make no progress.
     syncs_stall: bool,
     releases_stall: bool,
+    /// Whether claims wait for their answers, and the nodes whose claims do so.
+    claims_stall: bool,
+    claimants: BTreeSet<usize>,
     /// Whether every answer reports writes that its log could not deliver.
     is_undrained: bool,
     /// The sessions so far, each with the node that started it.
@@ -65,6 +68,8 @@ impl Net {
             retained: SlotSet::none(),
             syncs_stall: false,
             releases_stall: false,
+            claims_stall: false,
+            claimants: BTreeSet::new(),
             is_undrained: false,
             sessions: Vec::new(),
         };
@@ -173,7 +178,10 @@ impl Net {
                 self.nodes[me].handle_synced(session);
             }
         }
-        if self.nodes[me].poll_round().is_some() {
+        let round = if self.claimants.remove(&me) { Some(true) } else { self.nodes[me].poll_round() };
+        if round == Some(true) && self.claims_stall {
+            self.claimants.insert(me);
+        } else if round.is_some() {
             let mut kept = SlotSet::none();
             for &other in &running {
                 self.announce(me, other);

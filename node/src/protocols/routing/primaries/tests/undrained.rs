@@ -80,6 +80,24 @@ fn second_catch_up_with_stalled_sessions_ends_before_commands_stop_waiting() {
 }
 
 #[test]
+fn slow_claim_shortens_the_wait_for_stalled_sessions() {
+    const CLAIM_MS: u64 = 2_600;
+    let mut net = Net::three(Partition::Continue);
+    net.resigned = BTreeSet::from([0]);
+    net.is_undrained = true;
+    net.syncs_stall = true;
+    net.claims_stall = true;
+    net.run(CLAIM_MS);
+    net.claims_stall = false;
+    net.run(CATCH_UP_LIMIT_MS - CLAIM_MS);
+    assert!(net.leaders().is_empty());
+
+    net.run(500);
+
+    assert_eq!(net.leaders(), [1]);
+}
+
+#[test]
 fn session_counts_only_for_the_slots_that_were_won_before_it() {
     let (mut net, due) = won_in_two_claims();
     for session in &due {
