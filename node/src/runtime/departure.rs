@@ -40,13 +40,19 @@ pub(super) struct Departure<'a> {
     pub(super) saves: Option<bool>,
 }
 
+impl Departure<'_> {
+    pub(super) fn handover_end(&self, hurried_at: Instant) -> Instant {
+        hurried_at + self.timeout.min(UNLIMITED)
+    }
+}
+
 /// The reason why a node no longer needs to serve.
 pub(super) enum Release {
     /// Other nodes keep running.
     OthersStay {
         /// The result of the snapshot before the handover.
         saved: Result<(), SnapshotError>,
-        /// When the time for the handover ends, if a hurried node has begun one.
+        /// When the time for the handover ends, if the node is hurried.
         handover_ends: Option<Instant>,
     },
     /// All connected nodes stop. This has the part of [`WAIT_BUDGET`] that is spent.
@@ -83,7 +89,6 @@ impl Runtime {
 
         let mut saved = Ok(());
         let mut hurried_at = None;
-        let mut handover_ends = None;
         let mut progress = self.handover_progress();
         let mut progressed_at = Instant::now();
         let mut waited = Duration::ZERO;
@@ -120,16 +125,14 @@ impl Runtime {
                     tracing::warn!("no node took over in time: stopping without handing over the slots");
                     break;
                 }
-                StopStep::HandOver => {
-                    handover_ends = hurried_at.map(|at| at + departure.timeout.min(UNLIMITED));
-                    self.ask_for_removal();
-                }
+                StopStep::HandOver => self.ask_for_removal(),
                 StopStep::Exit | StopStep::AwaitCatchUp | StopStep::AwaitSuccessor => {}
             }
             // Some node may stay, so the stop of all nodes has not begun.
             waited = Duration::ZERO;
             sleep(TICK).await;
         }
+        let handover_ends = hurried_at.map(|at| departure.handover_end(at));
         Release::OthersStay { saved, handover_ends }
     }
 

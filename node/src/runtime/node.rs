@@ -313,13 +313,13 @@ impl Node {
     /// Stops the node temporarily, for example for an upgrade.
     ///
     /// The node refuses further reads and writes, and waits for its peers to receive its latest writes: at
-    /// most 7 s, or 5 s if no write gets through. Its keys are not reassigned until it has been down for
+    /// most 7 s, or 5 s if no write gets through. While it is sending writes that no peer has, it waits up to
+    /// [`handover_timeout`](NodeBuilder::handover_timeout). Its keys are not reassigned until it has been down for
     /// [`rebalance_after`](crate::Tuning::rebalance_after). The node restarts without data and fetches it
     /// from its peers.
     ///
     /// If the nodes that keep running would lack a copy or a majority, the node first hands its keys over, and
-    /// serves meanwhile. That takes at most [`handover_timeout`](NodeBuilder::handover_timeout). The wait for
-    /// its latest writes may then use the rest of that time.
+    /// serves meanwhile. That counts towards the same timeout.
     ///
     /// If [snapshots](NodeBuilder::snapshots) are configured, the node begins with one, without a timeout,
     /// unless the snapshot settings disable that. If all nodes stop, they take one after their last write.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all, join3};
-use rumour_transport::{NodeId, PeerInfo, RequestRefused};
+use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -24,7 +24,7 @@ const DRAIN_STALL: Duration = SLOW_REPLY_TIMEOUT;
 /// Time limit for the rest of a drain, once the links have sent what was queued at its start.
 const DRAIN_TIMEOUT: Duration = STALL_TIMEOUT.saturating_mul(2);
 /// Drain time limit in a hurried stop. A process that is asked to stop is expected to exit within ten
-/// seconds, unless it hands its slots over.
+/// seconds, unless it has data that no other node has.
 const DRAIN_LIMIT: Duration = Duration::from_secs(7);
 /// How long stranded keys are counted again. The count is too high while the queues are being rerouted.
 const RECOUNT_PATIENCE: Duration = Duration::from_millis(500);
@@ -165,16 +165,15 @@ impl Runtime {
 
         // The last writes, the goodbye and the closing of the connections share the rest of the budget.
         let patience = GOODBYE_TIMEOUT.min(WAIT_BUDGET.saturating_sub(waited) / 3);
+        // No node stays, so there is no handover whose time the last writes could use.
+        let last_writes = self.send_last_writes(departure, Some(Instant::now()));
         let is_whole_cluster = self.replica.cluster.lock().do_all_members_stop();
         let ended = if is_whole_cluster {
             // The peers need the last writes only in order to pass them on to sources.
-            let send = timeout(patience, self.send_last_writes(departure, None));
-            self.end(departure, patience, send.map(|_| 0)).await
+            self.end(departure, patience, timeout(patience, last_writes).map(|_| 0)).await
         } else {
             let slots = if saves { 0 } else { self.count_abandoned_slots() };
-            self.end(departure, patience, self.send_last_writes(departure, None))
-                .await
-                .and(check_handed_over(slots))
+            self.end(departure, patience, last_writes).await.and(check_handed_over(slots))
         };
         ended.and(saved.map_err(NodeError::Snapshot))
     }
@@ -266,8 +265,9 @@ impl Runtime {
 
     /// Waits until connected peers have acknowledged their queued writes, as long as the queues shrink, and
     /// syncs the writes that did not fit into the queues. Returns a lower bound on the number of keys that no
-    /// peer has. If data would be lost, it goes on until `handover_ends`.
-    async fn drain(&self, departure: &Departure<'_>, handover_ends: Option<Instant>) -> usize {
+    /// peer has. If data would be lost, a hurried node goes on until `handover_ends`, or for a whole handover if it has not
+    /// begun one.
+    async fn drain(&self, departure: &Departure<'_>, mut handover_ends: Option<Instant>) -> usize {
         let mut deadline = Instant::now() + DRAIN_TIMEOUT;
         let mut hurried = false;
         let _ = timeout_at(Instant::now() + DRAIN_STALL, self.replica.await_logged()).await;
@@ -287,6 +287,7 @@ impl Runtime {
         let log_ends = Vec::from_iter(self.connected_peers().into_iter().filter_map(log_end));
         loop {
             if !hurried && departure.hurry.clone().now_or_never().is_some() {
+                handover_ends.get_or_insert(departure.handover_end(Instant::now()));
                 deadline = deadline.min(Instant::now() + DRAIN_LIMIT);
                 hurried = true;
             }
@@ -314,7 +315,7 @@ impl Runtime {
                 }
             }
             let overflowed: Vec<&NodeId> = peers.iter().filter(|peer| fanout.overflowed(peer)).collect();
-            if Instant::now() >= deadline.min(stalls) {
+            if Instant::now() >= deadline || self.has_stalled(stalls) {
                 // Nodes that stop together must not rely on each other's copies.
                 let exiting = self.replica.cluster.lock().exiting_peers();
                 let stranded = fanout
@@ -327,7 +328,9 @@ impl Runtime {
                     stalls = now + DRAIN_STALL;
                 }
                 match handover_ends {
-                    Some(end) if may_lose && now < end.min(stalls) => deadline = end.min(now + DRAIN_LIMIT),
+                    Some(end) if may_lose && now < end && !self.has_stalled(stalls) => {
+                        deadline = end.min(now + DRAIN_LIMIT);
+                    }
                     _ => return stranded,
                 }
             }
@@ -337,6 +340,18 @@ impl Runtime {
             }
             sleep(DRAIN_TICK).await;
         }
+    }
+
+    /// Returns whether a drain has made no progress by the time that it `stalls`. One frame can take longer on a slow link, so
+    /// it has not stalled while a log is being sent to a peer that answers and stays.
+    fn has_stalled(&self, stalls: Instant) -> bool {
+        let exiting = self.replica.cluster.lock().exiting_peers();
+        let is_receiving = |peer: &Peer| {
+            self.replica.fanout.undelivered(peer.node()).is_some_and(|offsets| !offsets.is_empty())
+                && !exiting.contains(peer.node())
+                && !self.services.reads.is_suspect(peer)
+        };
+        Instant::now() >= stalls && !self.peers.connected_owners().iter().any(is_receiving)
     }
 
     /// Syncs with each peer if this node may hold the only copy of a lost member's writes or of a debt.

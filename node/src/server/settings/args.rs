@@ -219,7 +219,7 @@ pub struct RunArgs {
     /// the preset waits for silent seeds: 2m or more, or never [default: 5m]
     #[arg(long, env = "RUMOUR_ACCEPT_LOSS_AFTER", value_name = "TIME", value_parser = Lenient(time_or_never))]
     pub accept_loss_after: Option<Duration>,
-    /// How long a stop may hand over slots of which the remaining nodes would lack a majority [default: 25s]
+    /// How long a stop may hand over slots and writes that the remaining nodes need [default: 25s]
     #[arg(long, env = "RUMOUR_HANDOVER_TIMEOUT", value_name = "TIME", value_parser = Lenient(humantime::Duration::from_str))]
     pub handover_timeout: Option<humantime::Duration>,
     /// Which Redis commands the primary of their keys executes: local for only scripts, blocking commands and
