@@ -57,6 +57,7 @@ mod routing;
 mod silent;
 mod skew;
 mod slow_links;
+mod slow_stop;
 mod snapshots;
 mod sources;
 mod swarm;
@@ -152,6 +153,9 @@ pub fn all() -> &'static [Scenario] {
         functions::SCENARIO,
         graceful::STALLED_LEAVE,
         graceful::RESTARTS,
+        slow_stop::ALONE,
+        slow_stop::OVERTAKEN,
+        slow_stop::STRANDED,
         deployments::GRACEFUL,
         deployments::KILLED,
         deployments::BUSY,
@@ -190,6 +194,9 @@ pub fn all() -> &'static [Scenario] {
         full_cache::notices::SCENARIO,
         full_cache::scan::SCENARIO,
         full_cache::small_newcomer::SCENARIO,
+        full_cache::overtaken_fill::SCENARIO,
+        full_cache::kept_slots::SCENARIO,
+        full_cache::slow_dials::SCENARIO,
         full_cache::spare_room::SCENARIO,
         divergent_views::SCENARIO,
         quorum::SCENARIO,

@@ -1,15 +1,18 @@
 //! Directed scenarios for a full cache. Each one provokes one order of events that a simpler eviction protocol gets wrong.
 
 pub(super) mod absent;
+pub(super) mod kept_slots;
 mod keys;
 pub(super) mod late_write;
 pub(super) mod notices;
 pub(super) mod outage;
+pub(super) mod overtaken_fill;
 pub(super) mod quorum_race;
 pub(super) mod replacement;
 pub(super) mod restart;
 pub(super) mod restart_in_outage;
 pub(super) mod scan;
+pub(super) mod slow_dials;
 pub(super) mod small_newcomer;
 pub(super) mod snapshot;
 pub(super) mod spare_room;
