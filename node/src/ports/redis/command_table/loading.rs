@@ -22,7 +22,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc(
             "server",
             "7.4.0",
-            "O(1) for the reply. Each node then checks its N keys in the background.",
+            "O(1) for the reply. After a prefix or a pattern, each node checks its N keys in the background.",
             "Invalidates earlier values by tag, key prefix or pattern.",
         )
         .never_routed()
