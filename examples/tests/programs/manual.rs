@@ -65,8 +65,16 @@ example!(batch, "caching-load_users.rs", |node| {
 });
 
 example!(refresh, "caching-refresh_user.rs", |node| {
-    configure(&node.cache())?;
-    assert_eq!(refresh_user(&node.cache(), 7).await?, Some("user 7".into()));
+    let cache = node.cache();
+    configure(&cache)?;
+    assert_eq!(refresh_user(&cache, 7).await?, Some("user 7".into()));
+
+    // The example's loader is too quick to show the stale value that its settings allow.
+    let endless_load = std::future::pending::<std::io::Result<Loaded>>;
+    cache.set("user:8", "stale").ttl(Duration::from_millis(1)).await?;
+    tokio::time::sleep(Duration::from_millis(10)).await;
+    assert_eq!(cache.get("user:8").await?, None);
+    assert_eq!(cache.get_or_refresh("user:8", endless_load).await?, Some("stale".into()));
 });
 
 example!(tags, "caching-invalidate_pages.rs", |node| {
