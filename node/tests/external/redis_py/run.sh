@@ -2,7 +2,7 @@
 # Runs redis-py's own tests, unchanged, against one node. See README.md beside this file.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
-version=${REDIS_PY_VERSION:-8.1.0}
+version=${REDIS_PY_VERSION:-8.2.1}
 work=${REDIS_PY_WORK:-$here/../../../../target/redis-py}
 rumour=${RUMOUR:-$here/../../../../target/debug/rumour}
 port=${REDIS_PY_PORT:-7456}
