@@ -84,7 +84,7 @@ impl State {
     }
 
     fn written(stamp: Stamp, over: Option<&Self>) -> Self {
-        let mut seen = over.map(|over| over.seen.clone()).unwrap_or_default();
+        let mut seen = over.map_or_default(|over| over.seen.clone());
         seen.resize(seen.len().max(index(stamp) + 1), 0);
         seen[index(stamp)] = stamp.seq;
         Self {

@@ -23,7 +23,7 @@ const MARKS: ActorId = ActorId::new(u64::from_be_bytes(*b"\xffshares\xff"));
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DotSet {
     /// Sorted, non-empty runs that neither overlap nor adjoin.
-    runs: SmallVec<[Run; 1]>,
+    runs: SmallVec<Run, 1>,
 }
 
 /// An inclusive range of consecutive writes by one actor.

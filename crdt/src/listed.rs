@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer};
 use smallvec::SmallVec;
 
 /// A decoded sequence. Unlike a plain `SmallVec`, it does not preallocate the length that the sender claims.
-pub(crate) struct Listed<T>(pub(crate) SmallVec<[T; 1]>);
+pub(crate) struct Listed<T>(pub(crate) SmallVec<T, 1>);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Listed<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

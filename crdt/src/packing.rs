@@ -17,7 +17,7 @@ pub(crate) struct Base {
     /// Its actor has place 0.
     stamp: Stamp,
     /// The actors from place 1 on.
-    others: SmallVec<[ActorId; 2]>,
+    others: SmallVec<ActorId, 2>,
 }
 
 impl Clone for Base {
@@ -26,8 +26,8 @@ impl Clone for Base {
     fn clone(&self) -> Self {
         let others = match self.others[..] {
             [] => SmallVec::new(),
-            [one, other] => SmallVec::from_buf([one, other]),
-            _ => SmallVec::from_slice(&self.others),
+            [one, other] => SmallVec::inline([one, other]),
+            _ => SmallVec::from(self.others.as_slice()),
         };
         Self { stamp: self.stamp, others }
     }
@@ -153,7 +153,7 @@ fn put_time_and_seq(out: &mut Vec<u8>, stamp: Stamp) {
 
 /// Appends the packed numbers of a base's actors, with the first and the one at `place` exchanged.
 fn put_swapped(out: &mut Vec<u8>, mut packed: &[u8], place: usize) {
-    let mut numbers = SmallVec::<[u64; 8]>::new();
+    let mut numbers = SmallVec::<u64, 8>::new();
     while !packed.is_empty() {
         numbers.push(varint::take(&mut packed) & !HAS_NEXT);
     }

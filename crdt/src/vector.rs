@@ -39,7 +39,7 @@ enum Dots {
     Other(Option<Box<List>>),
 }
 
-type List = SmallVec<[Dot; 3]>;
+type List = SmallVec<Dot, 3>;
 
 impl Default for Dots {
     fn default() -> Self {
@@ -287,7 +287,7 @@ impl<'de> Visitor<'de> for VectorVisitor {
             }
             list.push(dot);
         }
-        let mut actors: SmallVec<[ActorId; 3]> = list.iter().map(|dot| dot.actor).collect();
+        let mut actors: SmallVec<ActorId, 3> = list.iter().map(|dot| dot.actor).collect();
         actors.sort_unstable();
         if actors.windows(2).any(|pair| pair[0] == pair[1]) {
             return Err(A::Error::custom("version vector lists an actor twice"));

@@ -2,7 +2,7 @@
 # To use the release archive's binary and compile nothing, unpack the archive and add --build-context release=FOLDER.
 
 # The first and the last stage are of one Debian release, so that the binary finds the glibc it was linked against.
-FROM rust:1.95-trixie AS build
+FROM rust:1.100-trixie AS build
 WORKDIR /src
 COPY . .
 # The build context has no .git. Pass --build-arg RUMOUR_COMMIT="$(git rev-parse HEAD)" to have the binary name its commit.

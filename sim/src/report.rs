@@ -90,7 +90,7 @@ impl Report {
     /// Returns the `rumour-sim` arguments that replay this run and verify its trace hash.
     pub fn replay_arguments(&self) -> String {
         let Self { scenario, seed, nodes, ownership, excerpt, trace_hash, .. } = self;
-        let features = self.features(FEATURES).map(|list| format!(" --features {list}")).unwrap_or_default();
+        let features = self.features(FEATURES).map_or_default(|list| format!(" --features {list}"));
         let run = format!("{scenario} --seed {seed} --nodes {nodes}{ownership}{features}{excerpt}");
         format!("replay {run} --expect-hash {trace_hash}")
     }

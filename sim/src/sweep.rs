@@ -201,7 +201,7 @@ impl<'a> Tally<'a> {
             Ok(report) => self.add_report(&report),
             Err(error @ RunError::Hung { .. }) => {
                 let SweepSettings { scenario, nodes, ownership, .. } = self.settings;
-                let features = self.features.map(|list| format!(" --features {list}")).unwrap_or_default();
+                let features = self.features.map_or_default(|list| format!(" --features {list}"));
                 let replay =
                     format!("replay {} --seed {seed} --nodes {nodes}{ownership}{features}", scenario.name);
                 self.failures.insert(seed, Failure { seed, violations: vec![error.to_string()], replay });

@@ -49,7 +49,7 @@ enum Failed {
     /// Count the failure, and close the connection if there is one.
     Refused { reason: Reason, why: String },
     /// Send the refusal to the peer, and count it if the peer is at fault.
-    Reported { reason: Option<Reason>, refusal: Refusal, connection: Connection, tx: FrameSender },
+    Reported { reason: Option<Reason>, refusal: Refusal, connection: Connection, tx: Box<FrameSender> },
     /// The peer disconnected, or this transport closed.
     Gone,
 }
@@ -109,7 +109,7 @@ async fn handshake(shared: &Arc<Shared>, incoming: Incoming, from: SocketAddr) -
     };
     let verdict = decide(shared, &connection, &hello).await;
     if let Err((reason, refusal)) = verdict {
-        return Err(Failed::Reported { reason, refusal, connection, tx });
+        return Err(Failed::Reported { reason, refusal, connection, tx: Box::new(tx) });
     }
     let reported_prior = PriorConnection::reported(&hello, &shared.own);
     let greeted =
@@ -129,7 +129,7 @@ async fn handshake(shared: &Arc<Shared>, incoming: Incoming, from: SocketAddr) -
             Refusal::new(RefusalCode::Full, "this node has reached its peer limit"),
         ),
     };
-    Err(Failed::Reported { reason, refusal, connection, tx })
+    Err(Failed::Reported { reason, refusal, connection, tx: Box::new(tx) })
 }
 
 /// Decides whether to admit the peer. The error holds the reason to count, if any, and the refusal to send.

@@ -114,12 +114,7 @@ pub(crate) fn derive(salt: &[u8], secret: &[u8], purpose: &[&[u8]]) -> [u8; 32] 
 
 impl fmt::Display for ClusterKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{PREFIX}{}{}",
-            hex::encode(self.bytes),
-            self.inherited.map(hex::encode).unwrap_or_default()
-        )
+        write!(f, "{PREFIX}{}{}", hex::encode(self.bytes), self.inherited.map_or_default(hex::encode))
     }
 }
 

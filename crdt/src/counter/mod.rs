@@ -14,7 +14,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::listed::Listed;
@@ -48,7 +48,7 @@ pub struct Sum {
 #[serde(transparent)]
 pub struct Counter {
     /// Sorted by actor, then by `birth`.
-    shares: SmallVec<[ActorSum; 1]>,
+    shares: SmallVec<ActorSum, 1>,
 }
 
 /// A share: the sum that one incarnation has added since it started the share.
@@ -212,7 +212,7 @@ impl Counter {
                 share
             }
         };
-        Self { shares: smallvec![share] }
+        Self { shares: SmallVec::inline([share]) }
     }
 
     /// Resets the counter by removing all increments seen locally. Returns the delta to replicate, or `None`
@@ -267,7 +267,7 @@ impl Counter {
 
     fn clear_if(&mut self, clears: impl Fn(&ActorSum) -> bool) -> Option<Self> {
         let active = self.shares.iter_mut().filter(|share| share.is_active() && clears(share));
-        let cleared: SmallVec<_> = active
+        let cleared: SmallVec<_, _> = active
             .map(|share| {
                 share.cleared = Some(Box::new(Cleared { last: share.last, sum: share.sum }));
                 share.clone()

@@ -21,7 +21,7 @@ pub(crate) struct PlainShare {
 
 /// The shares of one counter, in its order. Those of a small cluster need no allocation.
 #[derive(Default)]
-pub(crate) struct PlainShares(SmallVec<[PlainShare; 5]>);
+pub(crate) struct PlainShares(SmallVec<PlainShare, 5>);
 
 impl PlainShare {
     #[inline(always)]

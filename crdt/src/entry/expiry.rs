@@ -274,7 +274,7 @@ impl Entry {
     /// Sets the expiry without checks. `stamp` must be later than every stamp in the entry.
     pub(super) fn put_expiry(&mut self, policy: ExpiryPolicy, at_ms: Option<u64>, stamp: Stamp) {
         let at_ms = at_ms.unwrap_or(NEVER);
-        for replaced in SmallVec::<[Stamp; 2]>::from_iter(self.expiry_stamps()) {
+        for replaced in SmallVec::<Stamp, 2>::from_iter(self.expiry_stamps()) {
             record_replaced_expiry(&mut self.seen, replaced, stamp);
         }
         if policy == ExpiryPolicy::LastWriter && !self.has_rivals() {

@@ -144,7 +144,7 @@ impl Entry {
             | flag(INVISIBLE, !self.is_visible())
             | flag(SPENT_SHARES, contents.is_some_and(Contents::has_spent_shares))
             | flag(ON_VALUE, contents.is_some_and(Contents::is_on_value));
-        let metadata = contents.map(Metadata::of).unwrap_or_default();
+        let metadata = contents.map_or_default(Metadata::of);
         let base = contents.map_or_else(|| Base::new(self.stamp), Contents::base);
         pack(out, intern, flags, &self.bare_header(), metadata, base, |to| {
             contents.map_or(Some(()), |contents| contents.pack(to))

@@ -268,7 +268,7 @@ impl<'a> Opened<'a> {
 }
 
 fn check_collection(kind: Kind, from: &mut Unpacker<'_, '_>) -> Result<(), &'static str> {
-    let mut ranges = SmallVec::<[(Dot, u64); 4]>::new();
+    let mut ranges = SmallVec::<(Dot, u64), 4>::new();
     read_ranges(from, |first, last| ranges.push((first, last)));
     let mut checked = Ok(());
     if ranges.iter().any(|(first, last)| first.seq == 0 || *last < first.seq) {
@@ -306,15 +306,15 @@ fn check_collection(kind: Kind, from: &mut Unpacker<'_, '_>) -> Result<(), &'sta
 
 fn repeats_a_name(kind: Kind, from: &mut Unpacker<'_, '_>) -> bool {
     // A position is not among the record's bytes, so the names are copied.
-    let mut bytes = SmallVec::<[u8; 128]>::new();
-    let mut names = SmallVec::<[(u64, Range<usize>); 8]>::new();
+    let mut bytes = SmallVec::<u8, 128>::new();
+    let mut names = SmallVec::<(u64, Range<usize>), 8>::new();
     let mut is_repeated = false;
     read_elements(kind, from, |change| {
         let hash = xxh3_64(change.name);
         is_repeated |=
             names.iter().any(|(other, name)| *other == hash && bytes[name.clone()] == *change.name);
         names.push((hash, bytes.len()..bytes.len() + change.name.len()));
-        bytes.extend_from_slice(change.name);
+        bytes.extend_from_slice_copy(change.name);
     });
     is_repeated
 }

@@ -17,7 +17,7 @@ use crate::{ActorId, Dot, Kind, Stamp};
 pub(crate) struct ElementSite<'a> {
     name: &'a [u8],
     /// The runs of seen dots, each as its first dot and its last sequence number.
-    runs: SmallVec<[(Dot, u64); 5]>,
+    runs: SmallVec<(Dot, u64), 5>,
     /// The index of the writer's last run.
     own_run: usize,
     /// The packed runs before and after the length of that run.

@@ -16,7 +16,7 @@ use crate::{Counter, DotSet, Expiry, Stamp};
 /// Multiple puts are concurrent with each other. Reads return the put with the highest stamp.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Field<P> {
-    pub(super) puts: SmallVec<[Put<P>; 1]>,
+    pub(super) puts: SmallVec<Put<P>, 1>,
     pub(super) counter: Option<Box<Counter>>,
 }
 
@@ -46,7 +46,7 @@ impl<P> Put<P> {
 impl<P> Field<P> {
     /// Creates an element that consists of one put without an expiry.
     pub(super) fn plain(stamp: Stamp, value: P) -> Self {
-        Self { puts: SmallVec::from_buf([Put { stamp, value, expiry: None }]), counter: None }
+        Self { puts: SmallVec::inline([Put { stamp, value, expiry: None }]), counter: None }
     }
 
     pub(super) fn is_plain(&self) -> bool {

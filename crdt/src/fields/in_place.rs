@@ -34,7 +34,7 @@ pub(crate) enum Operation<'a> {
 pub(crate) struct Effect {
     pub(crate) was_visible: bool,
     /// The puts that a local operation has replaced.
-    pub(crate) replaced: SmallVec<[Dot; 2]>,
+    pub(crate) replaced: SmallVec<Dot, 2>,
     /// The shares that a local operation has changed.
     pub(crate) counter: Counter,
     /// Whether a merge has changed anything.

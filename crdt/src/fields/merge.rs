@@ -35,7 +35,7 @@ impl<P: Payload> Fields<P> {
                 ours.is_some_and(|ours| ours.stamp == theirs.stamp) && !self.is_in_table(theirs.name);
             (!is_same && !other.is_in_table(theirs.name)).then_some(theirs)
         });
-        for theirs in differing.collect::<SmallVec<[_; 2]>>() {
+        for theirs in differing.collect::<SmallVec<_, 2>>() {
             changed |= self.merge_element(theirs.name, &field_of(theirs), &seen, &other.seen, &mut meets);
         }
         if !other.delta {

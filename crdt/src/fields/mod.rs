@@ -336,9 +336,9 @@ impl<P: Payload> Fields<P> {
     }
 
     /// Replaces the state of the element with `put`. Returns the replaced puts, and the reset of its counter.
-    fn overwrite(&mut self, name: &[u8], put: Option<Put<P>>) -> (SmallVec<[Dot; 2]>, Option<Counter>) {
+    fn overwrite(&mut self, name: &[u8], put: Option<Put<P>>) -> (SmallVec<Dot, 2>, Option<Counter>) {
         self.edit(name, |field| {
-            let gone: SmallVec<[Dot; 2]> = field.puts.drain(..).map(|put| put.stamp.dot()).collect();
+            let gone: SmallVec<Dot, 2> = field.puts.drain(..).map(|put| put.stamp.dot()).collect();
             field.puts.extend(put);
             (gone, field.counter.as_mut().and_then(|counter| counter.clear()))
         })
@@ -457,7 +457,7 @@ impl<P: Payload> Fields<P> {
         let counted = if self.counted == 0 || known.is_some() { 0 } else { self.fields.len() };
         let counted = self.fields.members().take(counted).filter(|member| member.has_counter());
         self.seen.tops().chain(known.into_iter().flatten()).chain(counted.flat_map(|member| {
-            member.field().counter().into_iter().flat_map(Counter::tops).collect::<SmallVec<[_; 4]>>()
+            member.field().counter().into_iter().flat_map(Counter::tops).collect::<SmallVec<_, 4>>()
         }))
     }
 }

@@ -19,7 +19,7 @@ use crate::{Dot, Element, Origin, PayloadRef};
 
 /// Elements of a list or entries of a stream, collected for [`Fields::remove_selected`].
 #[derive(Clone, Debug, Default)]
-pub struct Selection(SmallVec<[(Dot, SmallVec<[u8; 40]>); 2]>);
+pub struct Selection(SmallVec<(Dot, SmallVec<u8, 40>), 2>);
 
 impl Selection {
     /// Returns the number of elements.
@@ -38,7 +38,7 @@ impl Selection {
 
     /// Adds an element.
     pub fn push(&mut self, element: Element<'_>) {
-        self.0.push((element.stamp.dot(), SmallVec::from_slice(element.name)));
+        self.0.push((element.stamp.dot(), SmallVec::from(element.name)));
     }
 }
 

@@ -61,7 +61,7 @@ impl<P: Payload> Fields<P> {
     fn fill_from(&mut self, other: &Self, chosen: impl FnMut(&ElementSummary<'_>) -> bool) {
         self.seen.clone_from(&other.seen);
         for ElementSummary { name, .. } in other.summaries().filter(chosen) {
-            self.insert_decoded(name, other.listed(name).map(Cow::into_owned).unwrap_or_default());
+            self.insert_decoded(name, other.listed(name).map_or_default(Cow::into_owned));
         }
     }
 }

@@ -19,7 +19,7 @@ pub(super) const SMALL_LIMIT: usize = 64;
 
 #[derive(Clone)]
 pub(super) struct Small<P> {
-    elements: SmallVec<[Element<P>; 1]>,
+    elements: SmallVec<Element<P>, 1>,
     /// Present if any element is packed.
     source: Option<Source<P>>,
 }

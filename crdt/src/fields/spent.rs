@@ -19,7 +19,7 @@ const FURTHER_ELEMENTS_LIMIT: usize = 32;
 #[derive(Clone, Debug)]
 pub struct SpentShares {
     name: FieldName,
-    shares: SmallVec<[SpentShare; 1]>,
+    shares: SmallVec<SpentShare, 1>,
 }
 
 /// The elements of a large collection that have spent shares, by each writer's latest one.
@@ -27,7 +27,7 @@ pub struct SpentShares {
 pub(super) struct SpentIndex(Tree<()>);
 
 /// The keys under which an element is indexed.
-pub(super) type SpentKeys = SmallVec<[u64; 2]>;
+pub(super) type SpentKeys = SmallVec<u64, 2>;
 
 impl SpentShares {
     /// Keeps only the shares whose latest increment `stays`. Returns whether any are left.
@@ -49,7 +49,7 @@ impl SpentIndex {
     }
 
     pub(super) fn keys<P>(field: &Field<P>) -> SpentKeys {
-        let mut latest = SmallVec::<[Dot; 2]>::new();
+        let mut latest = SmallVec::<Dot, 2>::new();
         for share in field.spent_shares() {
             match latest.last_mut() {
                 Some(dot) if dot.actor == share.last.actor => *dot = share.last.max(*dot),
@@ -177,11 +177,7 @@ impl<P: Payload> Fields<P> {
         }
     }
 
-    fn drop_shares_if(
-        &mut self,
-        name: &[u8],
-        goes: impl Fn(&SpentShare) -> bool,
-    ) -> SmallVec<[SpentShare; 2]> {
+    fn drop_shares_if(&mut self, name: &[u8], goes: impl Fn(&SpentShare) -> bool) -> SmallVec<SpentShare, 2> {
         let Some(member) = self.fields.member(name) else { return SmallVec::new() };
         let dropped = SmallVec::from_iter(member.field().spent_shares().filter(goes));
         if !dropped.is_empty() {

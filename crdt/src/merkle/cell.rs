@@ -44,8 +44,8 @@ impl DigestKey {
         // xxh3 needs a secret longer than 32 bytes. Each expanded word depends on the whole input.
         let word = |n: u64| xxh3_64_with_seed(secret, n);
         let mut expanded = [0; HASH_SECRET_BYTES];
-        for (n, bytes) in (2..).zip(expanded.chunks_exact_mut(8)) {
-            bytes.copy_from_slice(&word(n).to_le_bytes());
+        for (n, bytes) in (2..).zip(expanded.as_chunks_mut().0) {
+            *bytes = word(n).to_le_bytes();
         }
         Self { secret: Arc::new(SecretInput::new(expanded)), key_salt: word(0), version_salt: word(1) }
     }

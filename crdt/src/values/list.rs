@@ -26,7 +26,7 @@ pub struct List<'a> {
 /// The stamp that a position is made from must be later than every write to the list. Its time then exceeds
 /// all times in other positions, so a position is never used twice.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Position(SmallVec<[u8; 32]>);
+pub struct Position(SmallVec<u8, 32>);
 
 impl<'a> List<'a> {
     /// Returns the list that `fields` holds, or `None` if it is empty or has another type.
@@ -98,8 +98,8 @@ impl Position {
     }
 
     fn extend(prefix: &[u8], time: u64, stamp: Stamp) -> Self {
-        let mut name = SmallVec::from_slice(prefix);
-        name.extend_from_slice([time, stamp.actor.get()].map(u64::to_be_bytes).as_flattened());
+        let mut name = SmallVec::from(prefix);
+        name.extend_from_slice_copy([time, stamp.actor.get()].map(u64::to_be_bytes).as_flattened());
         Self(name)
     }
 }

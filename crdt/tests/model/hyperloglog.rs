@@ -26,7 +26,7 @@ impl State {
     }
 
     fn shown(&self) -> Registers {
-        HyperLogLog::of(&self.fields).map(Registers::stored).unwrap_or_default()
+        HyperLogLog::of(&self.fields).map_or_default(Registers::stored)
     }
 
     /// Adds elements as a node does, and returns the delta.

@@ -103,7 +103,7 @@ fn client(first: Option<&str>, command: &str, reply_bytes: usize) -> Client {
         let pipeline = |keys: &[Bytes]| keys.iter().flat_map(|key| request(command, key)).collect();
         served.keys.chunks(PIPELINE).map(pipeline).collect()
     };
-    let creation = first.map(|first| [pipelines("DEL"), pipelines(first)].concat()).unwrap_or_default();
+    let creation = first.map_or_default(|first| [pipelines("DEL"), pipelines(first)].concat());
     let pipelines = pipelines(command);
     let engine = served.engine.clone();
     let runtime = runtime();

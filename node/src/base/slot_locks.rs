@@ -55,7 +55,7 @@ impl Default for SlotLocks {
 impl SlotLocks {
     /// Locks slots in a fixed order. The thread must hold none yet.
     pub(crate) fn lock(&self, slots: impl Iterator<Item = u16>) -> LockedSlots<'_> {
-        let mut indexes: SmallVec<[usize; 16]> = slots.map(stripe_of).collect();
+        let mut indexes: SmallVec<usize, 16> = slots.map(stripe_of).collect();
         indexes.sort_unstable();
         indexes.dedup();
 

@@ -46,5 +46,5 @@ pub fn look_alike(text: &str) -> Option<String> {
 /// string.
 #[must_use]
 pub fn look_alike_note(text: &str) -> String {
-    look_alike(text).map(|name| format!("; it contains {name}, so type it again")).unwrap_or_default()
+    look_alike(text).map_or_default(|name| format!("; it contains {name}, so type it again"))
 }

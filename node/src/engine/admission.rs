@@ -44,7 +44,7 @@ impl Engine {
 
     /// Checks that the node's start waits for no silent seed.
     pub(crate) fn check_seeds(&self) -> Result<(), NotReady> {
-        let seeds = self.control().map(|control| control.silent_seeds()).unwrap_or_default();
+        let seeds = self.control().map_or_default(|control| control.silent_seeds());
         if seeds.is_empty() { Ok(()) } else { Err(NotReady::SilentSeeds { seeds }) }
     }
 

@@ -33,10 +33,10 @@ impl Engine {
         let slot_state = self.inner.slot_state.lock().clone();
         let owners = self.inner.cluster.lock().owners().cloned();
         let rows = group_ranges(|slot| {
-            let owners = owners.as_ref().map(|owners| owners.in_order(slot)).unwrap_or_default();
+            let owners = owners.as_ref().map_or_default(|owners| owners.in_order(slot));
             (owners, slot_state.holds.contains(slot), slot_state.serves.contains(slot))
         });
-        let members = owners.as_ref().map(|owners| owners.configuration().members()).unwrap_or_default();
+        let members = owners.as_ref().map_or_default(|owners| owners.configuration().members());
         let name = |owner: u8| members[usize::from(owner)].node.clone();
         let range = |(first, last, (owners, held, served)): (u16, u16, (Vec<u8>, bool, bool))| SlotRange {
             first,
@@ -51,7 +51,7 @@ impl Engine {
     /// Returns the cluster's members as this node sees them, including itself, ordered by name.
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
-        self.control().map(|_| self.services().peers.members()).unwrap_or_default()
+        self.control().map_or_default(|_| self.services().peers.members())
     }
 
     /// Returns at most `limit` local keys in `slot` that have a value.

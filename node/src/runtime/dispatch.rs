@@ -205,7 +205,7 @@ impl Serve<Execute> for Runtime {
             match work {
                 Work::Call => {
                     let reply = Box::pin(cache::execute_forwarded(self.engine(), commands, sent)).await;
-                    reply.map(ForwardedOutcome::single).unwrap_or_default()
+                    reply.map_or_default(ForwardedOutcome::single)
                 }
                 #[cfg(feature = "redis")]
                 work => {

@@ -66,7 +66,7 @@ impl Runtime {
             } else {
                 share.as_ref().map(|share| share.weight.get())
             },
-            zone: share.map(|share| share.zone).unwrap_or_default(),
+            zone: share.map_or_default(|share| share.zone),
             slots: slots as u64,
             maintenance_until_ms,
             redis: member.redis.as_ref().map(ToString::to_string),

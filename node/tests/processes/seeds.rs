@@ -63,7 +63,7 @@ fn a_node_stops_in_time_although_no_name_server_answers() {
 
 /// Waits until the log and `/readyz` both name `cause`, and returns their texts.
 fn wait_cause(node: &Node, cause: &str) -> String {
-    let ask = || get(node, "/readyz").map(|(_, body)| body).unwrap_or_default();
+    let ask = || get(node, "/readyz").map_or_default(|(_, body)| body);
     let body = wait_value("/readyz names the cause", ask, |body| body.contains(cause));
     node.wait_log(cause);
     body + &node.log()

@@ -32,7 +32,7 @@ fn words(line: &str) -> Vec<&str> {
 /// time that passed between the two requests.
 fn difference(ours: &mut Client, real: &mut Client, request: &[&str]) -> Option<String> {
     let (our, their) = (ours.call(request), real.call(request));
-    let name = request.first().map(|name| name.to_uppercase()).unwrap_or_default();
+    let name = request.first().map_or_default(|name| name.to_uppercase());
     let (least, slack) = match name.as_str() {
         "TTL" => (1, SLACK_S),
         "PTTL" => (1, SLACK_S * 1000),

@@ -32,7 +32,7 @@ impl Watch {
         began: Instant,
         is_routed: &dyn Fn(Stamp) -> bool,
     ) -> Checked {
-        let libraries = |watch: &Self| watch.engine.get().map(Engine::library_stamps).unwrap_or_default();
+        let libraries = |watch: &Self| watch.engine.get().map_or_default(Engine::library_stamps);
         let theirs = libraries(source);
         let surviving =
             libraries(self).into_iter().find(|stamp| is_routed(*stamp) && !theirs.contains(stamp));

@@ -197,7 +197,7 @@ impl Cluster {
     /// Whether suspended slots wait for a node that is not in the group.
     fn waits_for_outsider(&self, group: &[usize]) -> bool {
         let suspended = self.engine(group[0]).and_then(|engine| engine.status().membership.suspended);
-        let missing = suspended.map(|suspended| suspended.missing).unwrap_or_default();
+        let missing = suspended.map_or_default(|suspended| suspended.missing);
         missing.iter().any(|name| group.iter().all(|node| node_name(*node) != name.as_str()))
     }
 }

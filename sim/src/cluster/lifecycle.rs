@@ -139,7 +139,7 @@ impl Cluster {
         let own = limits[node].bytes.map_or(EvictionPolicy::NoEviction, |_| limits[node].policy);
         let is_any_limited = limits.iter().any(|limit| limit.bytes.is_some());
         Protection {
-            policy: Some(own).filter(|_| is_any_limited && !self.is_worker(node)),
+            policy: (is_any_limited && !self.is_worker(node)).then_some(own),
             has_share: self.shared.tagged.lock()[node].is_some(),
         }
     }

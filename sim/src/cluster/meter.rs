@@ -113,7 +113,7 @@ impl Meter {
 
     /// Returns the events that a node has reported since the start.
     pub(crate) fn events(&self, node: usize) -> Vec<Event> {
-        let events = self.cluster.engine(node).map(|engine| engine.recent_events()).unwrap_or_default();
+        let events = self.cluster.engine(node).map_or_default(|engine| engine.recent_events());
         events.into_iter().filter(|one| one.at_ms > self.start_ms[node]).map(|one| one.event).collect()
     }
 }

@@ -47,7 +47,7 @@ async fn script(world: World, nodes: usize) -> Figures {
 /// Writes with a quorum on each stable node in turn. Every write must reach a quorum.
 async fn write(cluster: Cluster, sound: Vec<usize>, tally: Arc<Mutex<QuorumTally>>) {
     let mut rng = cluster.world().rng("writer");
-    for write in 0_usize.. {
+    for write in 0..=usize::MAX {
         sleep(rng.millis(20..200)).await;
         let node = sound[write % sound.len()];
         let Some(cache) = cluster.cache(node) else { continue };

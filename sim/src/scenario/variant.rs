@@ -45,7 +45,7 @@ impl Variant<'_> {
             }
             script(world.with_excerpt(excerpt).with_features(features), nodes)
         })?;
-        let story = trace.get().map(Trace::story).unwrap_or_default();
+        let story = trace.get().map_or_default(Trace::story);
         Ok(Report::new(name, nodes, described, outcome, story))
     }
 

@@ -38,7 +38,7 @@ async fn write_fillers(cluster: Cluster, ttl_ms: Option<u64>) {
     // Tombstones are evicted only when there are many.
     let deletes = if rng.random_ratio(1, 3) { 8 } else { 0 };
     cluster.world().parameter("pressure", (pause_ms_max, value_bytes, deletes));
-    for count in 0_u64.. {
+    for count in 0..=u64::MAX {
         sleep(rng.millis(1..=pause_ms_max)).await;
         let engine = cluster.responsive().choose(&mut rng).and_then(|node| cluster.engine(*node));
         let Some(engine) = engine.filter(|_| !cluster.clients_rest()) else { continue };
@@ -59,7 +59,7 @@ async fn write_fillers(cluster: Cluster, ttl_ms: Option<u64>) {
 /// Writes and deletes long keys, so that a few tombstones fill their share of the memory.
 async fn write_tombstones(cluster: Cluster, key_bytes: usize) {
     let mut rng = cluster.world().rng("pressure");
-    for count in 0_u64.. {
+    for count in 0..=u64::MAX {
         sleep(rng.millis(1..=100)).await;
         let cache = cluster.endpoints().choose(&mut rng).and_then(|node| cluster.cache(*node));
         let Some(cache) = cache.filter(|_| !cluster.clients_rest()) else { continue };

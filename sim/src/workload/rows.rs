@@ -40,7 +40,7 @@ impl RowUser {
 
     async fn work(self) {
         let mut rng = self.cluster.world().rng("row client");
-        for count in 0_u64.. {
+        for count in 0..=u64::MAX {
             sleep(rng.millis(1..300)).await;
             let Some(&node) = self.cluster.endpoints().choose(&mut rng) else { continue };
             let Some((cache, process)) = self.cluster.client(node).zip(self.cluster.process(node)) else {

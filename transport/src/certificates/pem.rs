@@ -57,7 +57,7 @@ fn sections(pem: &[u8], file: &str) -> Result<Vec<Section>, FileError> {
         let plain = line.replace(char::is_whitespace, " ").replace(|c: char| !c.is_ascii(), "");
         // `cat` joins two markers if the first file has no final line break.
         for line in plain.replace("----------BEGIN", "-----\n-----BEGIN").lines().map(str::trim) {
-            let marker = line.strip_prefix(DASHES).and_then(|rest| rest.strip_suffix(DASHES));
+            let marker = line.strip_circumfix(DASHES, DASHES);
             let marker = marker.unwrap_or_default().to_ascii_uppercase();
             match (&mut open, marker.strip_prefix("BEGIN ")) {
                 (None, Some(label)) if !label.contains('-') => {

@@ -43,7 +43,7 @@ impl Draft<'_> {
         stamp: Stamp,
     ) -> Option<DotSet> {
         let origin = Origin { stamp, unbroken_since: self.metadata.unbroken_since };
-        let dropped: SmallVec<[_; 2]> = reset.spent().filter(|share| share.is_final_for(origin)).collect();
+        let dropped: SmallVec<_, 2> = reset.spent().filter(|share| share.is_final_for(origin)).collect();
         if dropped.is_empty() {
             return None;
         }

@@ -335,7 +335,7 @@ impl Seen {
         match contents.data() {
             Data::Counter(counter) => {
                 let element = self.elements.get(&0);
-                assert_eq!(counter.total(), element.map(|element| element.total).unwrap_or_default());
+                assert_eq!(counter.total(), element.map_or_default(|element| element.total));
                 assert_eq!(counter.is_active(), element.is_some());
             }
             Data::Set(fields) => self.assert_fields(fields, |_| ()),
@@ -388,7 +388,7 @@ impl Seen {
                 element.puts.last_key_value().map(|(stamp, _)| *stamp)
             );
             let counter = field.counter();
-            assert_eq!(counter.map(Counter::total).unwrap_or_default(), element.total);
+            assert_eq!(counter.map_or_default(Counter::total), element.total);
             assert_eq!(counter.is_some_and(Counter::is_active), !element.adds.is_empty());
         }
     }

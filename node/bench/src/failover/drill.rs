@@ -122,7 +122,7 @@ fn change_members(cluster: &mut Cluster, checks: &Mutex<Checks>, pause: Duration
 }
 
 fn is_healthy(status: &Value, name: &str) -> bool {
-    let members = status["members"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let members = status["members"].as_array().map_or_default(Vec::as_slice);
     members.iter().any(|member| member["node"] == *name && member["state"] == "healthy")
 }
 

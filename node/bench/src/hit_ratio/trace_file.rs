@@ -37,12 +37,9 @@ fn read_unpacked(path: &Path) -> Result<Vec<u8>> {
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark.
 fn as_text(bytes: &[u8]) -> Option<String> {
-    let from_utf16 = |units: &[u8], decode: fn([u8; 2]) -> u16| {
-        String::from_utf16(&Vec::from_iter(units.as_chunks::<2>().0.iter().copied().map(decode))).ok()
-    };
     let text = match bytes {
-        [0xff, 0xfe, units @ ..] => from_utf16(units, u16::from_le_bytes)?,
-        [0xfe, 0xff, units @ ..] => from_utf16(units, u16::from_be_bytes)?,
+        [0xff, 0xfe, units @ ..] => String::from_utf16le(units).ok()?,
+        [0xfe, 0xff, units @ ..] => String::from_utf16be(units).ok()?,
         [0xef, 0xbb, 0xbf, text @ ..] | text => String::from_utf8(text.to_vec()).ok()?,
     };
     (!text.contains('\0')).then_some(text)

@@ -59,7 +59,7 @@ pub(crate) fn runtime(workers: usize) -> Result<Runtime> {
 
 /// Returns the name of a choice on the command line.
 pub(crate) fn name(choice: &impl ValueEnum) -> String {
-    choice.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    choice.to_possible_value().map_or_default(|value| value.get_name().to_owned())
 }
 
 /// Sleeps until operation number `turn` is due at `rate` operations a second. Returns that time.

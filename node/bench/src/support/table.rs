@@ -26,7 +26,7 @@ fn print_text(name: &str, value: &Value, columns: &[&str]) {
     match value {
         Value::Array(rows) if value[0].get(columns[0]).is_some() => {
             let title = |column: &&str| column.rsplit('/').next().unwrap_or_default().replace('_', " ");
-            let cell = |row: &Value, column| row.pointer(&format!("/{column}")).map(text).unwrap_or_default();
+            let cell = |row: &Value, column| row.pointer(&format!("/{column}")).map_or_default(text);
             let line = |row| columns.iter().map(|column| cell(row, column)).collect();
             let titles = columns.iter().map(title).collect();
             println!();

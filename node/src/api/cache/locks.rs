@@ -142,7 +142,7 @@ impl LockRequest {
                     error => error,
                 })?;
             // The last token is valid for an earlier lock only if no one else was granted that lock meanwhile.
-            guard.is_held().then_some(()).ok_or(LockError::Lost)?;
+            guard.is_held().ok_or(LockError::Lost)?;
             guard.claims.push(claim);
             guard.tokens.push((key, token));
         }

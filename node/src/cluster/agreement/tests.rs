@@ -171,7 +171,7 @@ impl World {
 
     fn ask(&mut self, by: u64) {
         let proposal = self.running.get(&by).and_then(|node| node.proposal.as_ref());
-        let requests = proposal.map(Proposal::requests).unwrap_or_default();
+        let requests = proposal.map_or_default(Proposal::requests);
         self.messages.extend(requests.into_iter().map(|request| Message::Request(by, request)));
     }
 

@@ -119,7 +119,7 @@ impl ProgressTable {
 
     /// Forgets all nodes except the members of this configuration and the previous one.
     pub(super) fn retain(&mut self, configuration: &Configuration) {
-        let former = configuration.former().map(|former| &former.members[..]).unwrap_or_default();
+        let former = configuration.former().map_or_default(|former| &former.members[..]);
         let was_member = |incarnation: u64| former.iter().any(|member| member.incarnation == incarnation);
         self.others.retain(|incarnation, _| configuration.names(*incarnation) || was_member(*incarnation));
     }
@@ -131,7 +131,7 @@ impl ProgressTable {
 
     /// Returns the progress that an incarnation last reported.
     pub(super) fn stands(&self, incarnation: u64) -> Stands {
-        self.others.get(&incarnation).map(|reported| reported.stands).unwrap_or_default()
+        self.others.get(&incarnation).map_or_default(|reported| reported.stands)
     }
 }
 

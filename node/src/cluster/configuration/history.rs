@@ -69,7 +69,7 @@ impl History {
     }
 
     pub(super) fn note(&mut self, configuration: &Configuration, at_ms: u64) {
-        let before = self.latest.as_ref().map(Configuration::members).unwrap_or_default();
+        let before = self.latest.as_ref().map_or_default(Configuration::members);
         let members = configuration.members();
         let named = |node: &NodeId| before.iter().find(|member| member.node == *node);
         let mut change = ConfigurationChange {

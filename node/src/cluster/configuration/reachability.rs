@@ -92,7 +92,7 @@ impl ClusterConfig {
     /// other gets a shorter time, because this node must know of an outage before it becomes ready. That time still
     /// covers nodes that start together, which repeat a lost dial after about 1 s.
     pub(crate) fn unexplained_absences(&self) -> Vec<u64> {
-        let former = self.owners.as_ref().map(|owners| owners.former_members()).unwrap_or_default();
+        let former = self.owners.as_ref().map_or_default(|owners| owners.former_members());
         let is_late = |member: &Share| {
             self.connecting.get(&member.incarnation).is_some_and(|waited| *waited >= DOWN_REPORT_DELAY)
         };

@@ -156,6 +156,6 @@ impl ClusterConfig {
     }
 
     pub(super) fn members(&self) -> &[Share] {
-        self.configuration().map(Configuration::members).unwrap_or_default()
+        self.configuration().map_or_default(Configuration::members)
     }
 }

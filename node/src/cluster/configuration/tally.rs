@@ -198,7 +198,7 @@ impl ClusterConfig {
 /// The owners of one slot that have answered.
 struct Counted<'a> {
     owners: usize,
-    answered: SmallVec<[(&'a Share, Stands); 3]>,
+    answered: SmallVec<(&'a Share, Stands), 3>,
 }
 
 impl<'a> Counted<'a> {

@@ -170,7 +170,7 @@ impl Client {
 
     /// Returns the signal for changes of a claim's [standing](Self::standing), other than by time.
     pub(crate) fn changes(&self, number: u64) -> Arc<Notify> {
-        self.claims.get(&number).map(|claim| claim.changed.clone()).unwrap_or_default()
+        self.claims.get(&number).map_or_default(|claim| claim.changed.clone())
     }
 
     /// Returns the state of a claim. A claim that was once reported as held is released when its lease ends.

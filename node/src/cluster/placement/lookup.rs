@@ -69,7 +69,7 @@ impl Owners {
     /// Computes the owners. Takes as long as [`Table::new`](super::Table::new) unless this process has cached
     /// the table for these members.
     pub(crate) fn of(configuration: &Configuration) -> Self {
-        let former = configuration.former().map(|former| &former.members[..]).unwrap_or_default();
+        let former = configuration.former().map_or_default(|former| &former.members[..]);
         Self {
             now: Rows::new(configuration, configuration.members()),
             before: Rows::new(configuration, former),
@@ -106,7 +106,7 @@ impl Owners {
 
     /// Returns the members of the previous configuration, or an empty slice if there is none.
     pub(crate) fn former_members(&self) -> &[Share] {
-        self.configuration.former().map(|former| &former.members[..]).unwrap_or_default()
+        self.configuration.former().map_or_default(|former| &former.members[..])
     }
 
     /// Returns the epoch of the previous configuration.

@@ -147,7 +147,7 @@ impl Engine {
             return Ok(self.fetch(keys, intent, Wanted::Latest).await);
         }
         self.check_serving()?;
-        let keys = SmallVec::<[&[u8]; 16]>::from_iter(keys);
+        let keys = SmallVec::<&[u8], 16>::from_iter(keys);
         self.prepare_quorum(&keys, intent, level).await.map_err(|shortfalls| no_quorum(level, &shortfalls))
     }
 

@@ -137,7 +137,7 @@ impl Engine {
     }
 
     /// Returns the slots that a write of these keys at this node must enter.
-    pub(crate) fn gated_slots<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> SmallVec<[u16; 8]> {
+    pub(crate) fn gated_slots<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> SmallVec<u16, 8> {
         keys.map(slot_of).chain(self.serves_all().then_some(UNDECLARED_SLOT)).collect()
     }
 

@@ -37,7 +37,7 @@ impl Engine {
 
     /// Returns whether this handle's writes have their consistency level once one other owner has them.
     fn is_confirmed_by_one_peer(&self, slot: u16) -> bool {
-        let level = self.tracker.as_ref().map(|tracker| tracker.level()).unwrap_or_default();
+        let level = self.tracker.as_ref().map_or_default(|tracker| tracker.level());
         let cluster = self.inner.cluster.lock();
         cluster.is_settled()
             && cluster.owners().is_some_and(|owners| level.needed(owners.now(slot).len()) <= 2)

@@ -140,7 +140,7 @@ impl<'a> Others<'a> {
     /// Starts tracking the members whose missing changes are not known yet.
     fn ask(&mut self) {
         let configuration = self.engine.cluster.lock().configuration().cloned();
-        let members = configuration.as_ref().map(Configuration::members).unwrap_or_default();
+        let members = configuration.as_ref().map_or_default(Configuration::members);
         for Share { node, incarnation, .. } in members {
             let is_known = self.asked.get(incarnation).is_some_and(|lacks| !lacks.is_void(*incarnation));
             if is_known || *incarnation == self.engine.incarnation {
@@ -164,7 +164,7 @@ impl<'a> Others<'a> {
         let over: BTreeSet<u64> = over.map(|(incarnation, _)| *incarnation).collect();
         let mut counting: Vec<NodeId> = {
             let cluster = self.engine.cluster.lock();
-            let members = cluster.configuration().map(Configuration::members).unwrap_or_default();
+            let members = cluster.configuration().map_or_default(Configuration::members);
             let counts = |member: &&Share| {
                 over.contains(&member.incarnation) && cluster.is_caught_up(member.incarnation)
             };

@@ -7,7 +7,7 @@ use crate::engine::{SetExpiry, Ttl, Writer};
 impl Writer<'_> {
     /// Sets a value that was computed from the present one. It keeps the tags, and by default the expiry.
     pub(crate) fn set_computed(&mut self, value: Bytes, mut ends_at_ms: Option<u64>) {
-        let tags = self.view().map(|view| view.tags().clone()).unwrap_or_default();
+        let tags = self.view().map_or_default(|view| view.tags().clone());
         // A derived value's expiry may be that of a parent key, so it must not be extended.
         if !tags.parents().is_empty()
             && let Some(Ttl::At(limit_ms)) = self.view().map(|view| view.ttl())

@@ -86,7 +86,7 @@ impl Engine {
     /// Has an operation executed by the primary of its key.
     pub(crate) async fn change_list(&self, operation: &ListOperation) -> ListResult {
         let _span = self.span(&operation.key, Access::Write);
-        let keys = SmallVec::<[&[u8]; 2]>::from_iter(operation.keys());
+        let keys = SmallVec::<&[u8], 2>::from_iter(operation.keys());
         let deadline = Instant::now() + HOLD_LIMIT;
         let here = || self.change_list_here(operation, deadline).boxed();
         let job = || {
@@ -228,7 +228,7 @@ impl Engine {
         // A separate handle confirms only the writes of this operation.
         let mut own = self.at(self.levels);
         let level = operation.keys().map(|key| own.level(key, Access::Write)).max().unwrap_or_default();
-        let keys = SmallVec::<[&[u8]; 2]>::from_iter(operation.keys());
+        let keys = SmallVec::<&[u8], 2>::from_iter(operation.keys());
         if visit.is_none() && self.borrow_execution_lock().reserved_keys.has_any() {
             let waited = self.borrow_execution_lock().reserved_keys.await_keys(&keys).await;
             // Only the sender knows whether its caller is still waiting.

@@ -17,7 +17,7 @@ pub(crate) type Sibling = (Stamp, Bytes);
 /// Returns the values of a register, the latest first.
 pub(crate) fn siblings_of(register: Option<&Fields<Bytes>>) -> Vec<Sibling> {
     // The values have no expiries of their own, so any time will do.
-    let puts = register.and_then(|register| register.get(b"", 0)).map(Field::puts).unwrap_or_default();
+    let puts = register.and_then(|register| register.get(b"", 0)).map_or_default(Field::puts);
     let mut siblings: Vec<Sibling> = puts.iter().map(|put| (put.stamp, put.value.clone())).collect();
     siblings.sort_by_key(|(stamp, _)| Reverse(*stamp));
     siblings

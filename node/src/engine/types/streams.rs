@@ -51,9 +51,9 @@ impl StreamMetadata {
         Self { last_id: id, entries_added: self.entries_added.saturating_add(1), ..self }
     }
 
-    pub(in crate::engine) fn encode(self) -> SmallVec<[u8; 64]> {
+    pub(in crate::engine) fn encode(self) -> SmallVec<u8, 64> {
         let Self { last_id, entries_added, max_deleted_id } = self;
-        let mut encoded = SmallVec::<[u8; 64]>::new();
+        let mut encoded = SmallVec::<u8, 64>::new();
         for number in [last_id.ms, last_id.seq, entries_added, max_deleted_id.ms, max_deleted_id.seq] {
             varint::write(number, |byte| encoded.push(byte));
         }

@@ -272,14 +272,14 @@ async fn readyz(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Resp
     match caught_up.and_then(|()| engine.check_ready()).and(majority) {
         Ok(()) => "ok\n".into_response(),
         Err(error) => {
-            let failures = engine.dial_failures().map(|failures| format!("; {failures}")).unwrap_or_default();
+            let failures = engine.dial_failures().map_or_default(|failures| format!("; {failures}"));
             // Very slow members lose their connections, and only the outage names them.
             let outage = engine
                 .routing()
                 .check_primary()
                 .err()
                 .filter(|_| error == crate::replica::error::NotReady::NoMajority);
-            let outage = outage.map(|outage| format!("; {outage}")).unwrap_or_default();
+            let outage = outage.map_or_default(|outage| format!("; {outage}"));
             (StatusCode::SERVICE_UNAVAILABLE, format!("{error}{outage}{failures}\n")).into_response()
         }
     }

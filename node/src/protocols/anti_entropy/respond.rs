@@ -154,7 +154,7 @@ fn root(
         return Ok(SyncAnswer::Ready(SyncReply::Terms { clock, flushed, common }));
     };
     let has_full_terms = repeated.is_some();
-    let received_table = repeated.map(|repeated| repeated.owners).unwrap_or_default();
+    let received_table = repeated.map_or_default(|repeated| repeated.owners);
     let ended = replica.progress().merge_table(&received_table, replica.clock.send_time());
     // Both sides collect tombstones before comparing, so that they agree on which are gone.
     replica.remover().collect(now);

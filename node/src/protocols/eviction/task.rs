@@ -45,7 +45,7 @@ impl EvictionService {
     pub(crate) async fn run(self: Arc<Self>, host: impl EvictionHost) {
         let store = &self.replica.store;
         let mut sessions = BTreeMap::new();
-        for round in 0_usize.. {
+        for round in 0..=usize::MAX {
             let is_needed = store.has_evicted_keys() || store.is_eviction_enabled();
             sleep(if is_needed { TICK } else { IDLE_TICK }).await;
             if !is_needed {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
 use crate::base::lock_order::{Mutex, MutexGuard};
@@ -45,7 +45,7 @@ struct HeldSlot {
 pub(crate) struct SlotVisit {
     gate: Option<Arc<Gate>>,
     /// In ascending order.
-    slots: SmallVec<[u16; 16]>,
+    slots: SmallVec<u16, 16>,
     /// The slots that count as entered although an unreachable peer has them.
     skipped: Vec<u16>,
 }
@@ -139,7 +139,7 @@ impl Gate {
             // The visit of a waiter that has gone is dropped, which leaves the slot again.
             drop(admit.send(SlotVisit {
                 gate: Some(self.clone()),
-                slots: smallvec![slot],
+                slots: SmallVec::inline([slot]),
                 skipped: Vec::new(),
             }));
         }

@@ -229,12 +229,12 @@ impl Serve<PayloadPart> for ForwardingService {
 impl Serve<UploadPart> for ForwardingService {
     async fn serve(self: &Arc<Self>, from: &PeerInfo, part: UploadPart) -> Result<(), RequestRefused> {
         let id = (from.incarnation, part.number);
-        let mut parts = self.payloads.lock().kept.remove(&id).map(|(parts, _)| parts).unwrap_or_default();
+        let mut parts = self.payloads.lock().kept.remove(&id).map_or_default(|(parts, _)| parts);
         if parts.len() != part.index {
             return Err(unavailable(NOT_KEPT));
         }
         parts.push_back(part.bytes);
-        self.keep(id, parts).then_some(()).ok_or_else(|| unavailable("too many payloads are in transit"))
+        self.keep(id, parts).ok_or_else(|| unavailable("too many payloads are in transit"))
     }
 }
 

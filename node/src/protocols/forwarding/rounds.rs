@@ -100,7 +100,7 @@ impl ForwardingService {
     fn assign_owners(&self, forwarded: &mut ForwardedCommands, work: &Work, now: Instant) {
         let first = forwarded.parts.len();
         let links = self.ranked_links(now);
-        let mut assigned = SmallVec::<[(u16, Option<usize>); 32]>::new();
+        let mut assigned = SmallVec::<(u16, Option<usize>), 32>::new();
         for at in 0..forwarded.commands.len() {
             if first > 0 && forwarded.answer(at).is_some() {
                 continue;
@@ -130,7 +130,7 @@ impl ForwardingService {
     }
 
     async fn enter_updated_slots(&self, forwarded: &mut ForwardedCommands, first: usize) {
-        let mut updated = SmallVec::<[(u16, u16); 32]>::new();
+        let mut updated = SmallVec::<(u16, u16), 32>::new();
         for command in forwarded.commands.iter().filter(|command| command.is_update) {
             let Some(part) = command.part.filter(|part| *part >= first) else { continue };
             updated.extend(forwarded.keys[command.keys.clone()].iter().map(|key| (key.slot, part as u16)));

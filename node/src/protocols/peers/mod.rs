@@ -78,7 +78,7 @@ impl Peers {
 
     /// Returns all connected peers, including those that have not reported their cluster yet.
     pub(crate) fn connected(&self) -> Vec<Peer> {
-        self.transport.upgrade().map(|transport| transport.peers()).unwrap_or_default()
+        self.transport.upgrade().map_or_default(|transport| transport.peers())
     }
 
     /// Returns the connected peers that belong to this cluster.

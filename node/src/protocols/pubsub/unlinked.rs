@@ -44,7 +44,7 @@ impl PubSubService {
     /// Disconnects the subscribers that have missed a message because of a broken link. Sends nothing while all links
     /// work, or while this node has no subscriber.
     pub(crate) async fn watch_unlinked_senders(self: Arc<Self>) {
-        for turn in 0_usize.. {
+        for turn in 0..=usize::MAX {
             sleep(QUERY_INTERVAL).await;
             if !self.subscribers.is_empty() {
                 self.ask_about_unlinked_senders(turn);

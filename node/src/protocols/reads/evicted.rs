@@ -28,7 +28,7 @@ pub(super) const OWNER_TIMEOUT: Duration = LAG_LIMIT;
 /// How long confirmations may take to show that a copy is current, in addition to six round trips.
 const CONFIRMATION_TIMEOUT: Duration = LAG_LIMIT.saturating_mul(3);
 
-type Answers = SmallVec<[(ActorId, KeyAnswer); 2]>;
+type Answers = SmallVec<(ActorId, KeyAnswer), 2>;
 
 /// The owners' answers about some keys, until each key is held or found to be lost.
 pub(super) struct RecallState {

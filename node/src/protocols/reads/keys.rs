@@ -32,7 +32,7 @@ impl ReadKey {
     /// Prefetches the records of the first [`PREFETCH_LIMIT`] keys.
     pub(super) fn prefetch<'a>(store: &Store, keys: impl IntoIterator<Item = &'a Self>) {
         let positions = keys.into_iter().take(PREFETCH_LIMIT).map(|key| key.at);
-        store.prefetch_at(&SmallVec::<[Position; PREFETCH_LIMIT]>::from_iter(positions));
+        store.prefetch_at(&SmallVec::<Position, PREFETCH_LIMIT>::from_iter(positions));
     }
 
     pub(super) fn locate_all<'a>(store: &Store, names: impl IntoIterator<Item = &'a Bytes>) -> ReadKeys {

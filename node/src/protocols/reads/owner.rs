@@ -79,7 +79,7 @@ impl ReadService {
         let has_transfer = |node: &NodeId| {
             self.peers.by_name(node).is_some_and(|peer| is_transferring(&peer, REPLY_TIMEOUT))
         };
-        let mut asked_nodes = SmallVec::<[NodeId; 2]>::new();
+        let mut asked_nodes = SmallVec::<NodeId, 2>::new();
         let mut asking = FuturesUnordered::new();
         let mut ended = Vec::new();
         loop {

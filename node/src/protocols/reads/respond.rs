@@ -99,7 +99,7 @@ fn give(
         evicted: BTreeMap::new(),
     };
     let mut bytes = 0;
-    let mut located = SmallVec::<[Position; PREFETCH_LIMIT]>::new();
+    let mut located = SmallVec::<Position, PREFETCH_LIMIT>::new();
     let whole_bytes = replica.fanout.whole_entry_bytes().min(REPLY_BYTES_LIMIT);
     let bytes_limit = replica.store.fault_points().limit(Limit::ReadReplyBytes, REPLY_BYTES_LIMIT);
     for (index, RequestedKey { key, held: theirs }) in request.keys.iter().take(KEYS_LIMIT).enumerate() {

@@ -17,7 +17,7 @@ const RUNS_LIMIT: usize = 16;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Basis {
     /// The nodes that have changed the group, newest first.
-    authors: SmallVec<[Author; 2]>,
+    authors: SmallVec<Author, 2>,
     /// The latest time of the authors beyond the limit.
     forgotten: Hlc,
     /// The first of the cursors that one node has put in a row, each in place of the one before. It is `None` if the next
@@ -31,7 +31,7 @@ struct Author {
     /// The time of its latest change of the group.
     time: Hlc,
     /// The first and the last sequence number of each run of its writes that the cursor's author had.
-    runs: SmallVec<[(u64, u64); 1]>,
+    runs: SmallVec<(u64, u64), 1>,
 }
 
 fn is_within(mut runs: impl Iterator<Item = (u64, u64)>, first: u64, last: u64) -> bool {

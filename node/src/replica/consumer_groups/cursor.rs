@@ -50,7 +50,7 @@ pub(crate) struct Cursor {
     /// The entries up to this ID are not for the group.
     start: StreamId,
     /// The delivered entries. No position covers another.
-    positions: SmallVec<[WriterPosition; 2]>,
+    positions: SmallVec<WriterPosition, 2>,
     /// No undelivered entry has a lower ID.
     resume: StreamId,
     pub(super) basis: Basis,

@@ -9,7 +9,7 @@ const SHARED_GENERATIONS: u64 = 64;
 /// Enough for every name but that of a cursor.
 const INLINE_BYTES: usize = 40;
 
-pub(crate) type Name = SmallVec<[u8; INLINE_BYTES]>;
+pub(crate) type Name = SmallVec<u8, INLINE_BYTES>;
 
 /// The kinds of elements. All but cursors and generations continue with the group's hash.
 #[derive(Debug, Clone, Copy)]
@@ -50,13 +50,13 @@ impl Names {
     }
 
     pub(crate) fn cursor(group: &[u8]) -> Name {
-        let mut name = Name::from_slice(&[Stream::GROUP_PREFIX, Part::Cursor as u8]);
-        name.extend_from_slice(group);
+        let mut name = Name::from(&[Stream::GROUP_PREFIX, Part::Cursor as u8]);
+        name.extend_from_slice_copy(group);
         name
     }
 
     pub(crate) fn generation(self) -> Name {
-        Name::from_slice(&[Stream::GROUP_PREFIX, Part::Generation as u8, (self.0 % SHARED_GENERATIONS) as u8])
+        Name::from(&[Stream::GROUP_PREFIX, Part::Generation as u8, (self.0 % SHARED_GENERATIONS) as u8])
     }
 
     /// Returns the start that all names of a part have in common.
@@ -92,7 +92,7 @@ impl Names {
             name[len..len + 8].copy_from_slice(&word.to_be_bytes());
             len += 8;
         }
-        Name::from_buf_and_len(name, len)
+        Name::inline_with_length(name, len)
     }
 }
 

@@ -46,8 +46,8 @@ impl<'a> Consumer<'a> {
 }
 
 impl Pending {
-    pub(crate) fn encode(&self) -> SmallVec<[u8; 32]> {
-        let mut out = SmallVec::<[u8; 32]>::from_slice(&self.consumer.0.to_be_bytes());
+    pub(crate) fn encode(&self) -> SmallVec<u8, 32> {
+        let mut out = SmallVec::<u8, 32>::from(&self.consumer.0.to_be_bytes());
         varint::write(self.delivered_ms, |byte| out.push(byte));
         varint::write(self.deliveries, |byte| out.push(byte));
         out

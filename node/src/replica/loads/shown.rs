@@ -95,7 +95,7 @@ impl ObservedKeys {
     pub(crate) fn parents(&self, tag: u64, since: Instant) -> Vec<Parent> {
         let table = self.table.lock();
         let known = table.parents.get(&tag).filter(|(_, last)| *last >= since);
-        known.map(|(parents, _)| parents.clone()).unwrap_or_default()
+        known.map_or_default(|(parents, _)| parents.clone())
     }
 
     /// Returns the stamp of the oldest version of the key with this tag that was read at or after `since`, or

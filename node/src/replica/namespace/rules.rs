@@ -163,7 +163,7 @@ impl Rules {
             slides,
             routes,
         };
-        Self { freed: before.map(|before| built.freed_since(before)).unwrap_or_default(), ..built }
+        Self { freed: before.map_or_default(|before| built.freed_since(before)), ..built }
     }
 
     fn all(&self) -> impl Iterator<Item = &Rule> {

@@ -57,7 +57,7 @@ struct Changes {
     made: usize,
     /// Whether the caller has stopped waiting for these changes.
     is_abandoned: bool,
-    acknowledged: SmallVec<[Acknowledged; 2]>,
+    acknowledged: SmallVec<Acknowledged, 2>,
 }
 
 #[derive(Debug)]

@@ -29,7 +29,7 @@ pub(crate) struct Waiter {
     /// A weak reference, because the caller may stop waiting.
     tracker: Weak<AckTracker>,
     /// The slot under which the tracker counts each change, and the hash of its key.
-    changes: SmallVec<[(u16, u64); 1]>,
+    changes: SmallVec<(u16, u64), 1>,
     /// Whether the peer held a later write than one of the changes.
     is_overtaken: bool,
     /// The peer's progress when it merged the first of them.

@@ -267,7 +267,7 @@ impl Log {
     }
 
     /// Removes and returns the segments before `offset`, which must have been sent.
-    pub(super) fn acknowledge(&mut self, offset: u64) -> SmallVec<[Segment; 1]> {
+    pub(super) fn acknowledge(&mut self, offset: u64) -> SmallVec<Segment, 1> {
         let mut segments = SmallVec::new();
         while let Some(mut segment) = self.segments.pop_front_if(|segment| segment.end() <= offset) {
             segment.summary.may_release |= segment.start < self.stored_until;

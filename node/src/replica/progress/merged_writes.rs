@@ -100,7 +100,7 @@ impl MergedWrites {
         let layers = self.layers.read();
         dots.any(|Dot { actor, seq }| {
             let has_slot = |layer: &&Layer| layer.slots.contains(slot as u16);
-            let mut runs: SmallVec<[_; 4]> =
+            let mut runs: SmallVec<_, 4> =
                 layers.iter().filter(has_slot).flat_map(|layer| layer.dots.runs_of(actor)).collect();
             runs.sort_unstable();
             // A slot that was gained later without a source has lost its earlier writes, and can never cover them.

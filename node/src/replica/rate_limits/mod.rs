@@ -244,7 +244,7 @@ impl RateTable {
         let mut next = self.windows.range(self.swept..);
         let ended = next.by_ref().take(limit).filter(|(_, window)| window.current(now_ms).is_empty());
         let ended = Vec::from_iter(ended.map(|(key, _)| *key));
-        self.swept = next.next().map(|(key, _)| *key).unwrap_or_default();
+        self.swept = next.next().map_or_default(|(key, _)| *key);
         ended.into_iter().for_each(|key| self.remove(key));
     }
 

@@ -27,7 +27,7 @@ pub(crate) struct ComparedKeys {
 #[derive(Debug)]
 struct Known {
     baseline: u64,
-    comparisons: SmallVec<[(ActorId, KeyComparison); 2]>,
+    comparisons: SmallVec<(ActorId, KeyComparison), 2>,
 }
 
 /// The latest time that this node was found to have all of an owner's copy.

@@ -92,7 +92,7 @@ pub(crate) fn version_page(
 pub(crate) fn compare_versions<I: Iterator<Item = VersionItem>>(
     listings: impl IntoIterator<Item = I>,
     end: Option<Position>,
-) -> impl Iterator<Item = (Position, SmallVec<[Option<u64>; 4]>)> {
+) -> impl Iterator<Item = (Position, SmallVec<Option<u64>, 4>)> {
     let mut listings: Vec<Peekable<I>> = listings.into_iter().map(Iterator::peekable).collect();
     std::iter::from_fn(move || {
         let at = listings.iter_mut().filter_map(|listing| Some(listing.peek()?.at)).min()?;

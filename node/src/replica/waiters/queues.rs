@@ -276,7 +276,7 @@ impl Queues {
             let is_taker = |place: &Place| queue.lines.values().any(|line| line.takers.contains(place));
             queue.unsuccessful.extend(unserved.filter(is_taker));
         }
-        let reserved = unserved.map(|place| self.end_turn(place)).unwrap_or_default();
+        let reserved = unserved.map_or_default(|place| self.end_turn(place));
         self.settle(keys.iter().chain(&reserved));
     }
 

@@ -68,7 +68,7 @@ impl Snapshots {
             self.round_ended().await;
             let Some(latest) = self.status.lock().latest.clone() else { continue };
             let cluster = self.replica.cluster.lock();
-            let members = cluster.configuration().map(Configuration::members).unwrap_or_default();
+            let members = cluster.configuration().map_or_default(Configuration::members);
             let newcomers = members.iter().filter(|member| !latest.members.contains(&member.node)).count();
             if cluster.has_caught_up() && 2 * newcomers >= members.len() {
                 return;

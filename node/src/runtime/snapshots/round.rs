@@ -161,7 +161,7 @@ impl Snapshots {
     /// Fails if this node no longer takes part in the round.
     pub(super) fn check_round(&self, id: SnapshotId) -> Outcome<()> {
         let is_in_it = self.round.lock().as_ref().is_some_and(|present| present.id == id);
-        is_in_it.then_some(()).ok_or_else(|| self.left_round())
+        is_in_it.ok_or_else(|| self.left_round())
     }
 
     fn left_round(&self) -> SnapshotError {

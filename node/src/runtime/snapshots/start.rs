@@ -77,7 +77,7 @@ impl Snapshots {
             return false;
         }
         let cluster = self.replica.cluster.lock();
-        let members = cluster.configuration().map(Configuration::members).unwrap_or_default();
+        let members = cluster.configuration().map_or_default(Configuration::members);
         !members.iter().all(|member| cluster.is_caught_up(member.incarnation))
     }
 
@@ -191,8 +191,7 @@ impl Snapshots {
             self.update_own_state(&parties, &mut states).await;
         }
         let next = self.start.lock().barrier.next(&self.peers.me.node, &states, Instant::now());
-        self.start.lock().members =
-            plan::latest(&states).map(|latest| latest.members.clone()).unwrap_or_default();
+        self.start.lock().members = plan::latest(&states).map_or_default(|latest| latest.members.clone());
         let awaits_seeds = runtime.poll_seed_wait();
         match next {
             Next::Wait(reason) => Err(SnapshotError::Unavailable(reason)),

@@ -37,9 +37,9 @@ pub(super) fn describe(conflict: &Value) -> String {
             None => format!("{} by {node} at {}", text(&written["what"]), text(&side["stamp"])),
         }
     };
-    let element = conflict["element"].as_str().map(|element| format!(" [{element}]")).unwrap_or_default();
+    let element = conflict["element"].as_str().map_or_default(|element| format!(" [{element}]"));
     let database = conflict["database"].as_u64().filter(|database| *database > 0);
-    let database = database.map(|database| format!("database {database}, ")).unwrap_or_default();
+    let database = database.map_or_default(|database| format!("database {database}, "));
     format!(
         "{}: {database}{}{element}: {} lost to {}",
         text(&conflict["namespace"]),

@@ -91,7 +91,7 @@ fn print_lock(lock: &LockInfo) -> Result<(), Failure> {
             (false, _, true) => "waits to read",
             (false, _, false) => "waits",
         };
-        let fence = fence.map(|fence| fence.to_string()).unwrap_or_default();
+        let fence = fence.map_or_default(|fence| fence.to_string());
         outln!("{:<30} {state:<14} {node:<20} {fence:<17} {:.1} s", lock.name, *remaining_ms as f64 / 1e3)?;
     }
     match lock.waiting.saturating_sub(lock.waiters.len() as u64) {

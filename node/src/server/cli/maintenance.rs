@@ -10,7 +10,7 @@ use super::output::{outln, print_json, time_text};
 
 pub(super) fn maintenance(args: &MaintenanceArgs) -> Result<(), Failure> {
     let seconds = args.time.as_secs_f64().ceil();
-    let node = args.node.as_ref().map(|node| format!("&node={node}")).unwrap_or_default();
+    let node = args.node.as_ref().map_or_default(|node| format!("&node={node}"));
     let kept: Value = AdminClient::new(&args.ask.door)?
         .json(Method::PUT, &format!("maintenance?seconds={seconds}{node}"))?;
     let node = kept["node"].as_str().unwrap_or_default();

@@ -184,7 +184,7 @@ fn usage_error(error: &clap::Error) -> ExitCode {
             let tip = habit_tip(error, &command).or_else(|| {
                 Some(text.lines().find_map(|line| line.trim().strip_prefix("tip: "))?.to_owned())
             });
-            let tip = tip.map(|tip| format!("; {tip}")).unwrap_or_default();
+            let tip = tip.map_or_default(|tip| format!("; {tip}"));
             output::complain(&format!(
                 "{}{tip} (see `{command} --help`)",
                 problem.trim_start_matches("error: ")

@@ -117,7 +117,7 @@ fn check(number: Option<u64>, ask: &QueryArgs, written: &Written) -> Result<(), 
         if ask.json { print_json(&snapshot) } else { outln!("whole: {}", describe_snapshot(&snapshot)) }
     };
     let Some(archive) = open(written)? else {
-        let query = number.map(|number| format!("?number={number}")).unwrap_or_default();
+        let query = number.map_or_default(|number| format!("?number={number}"));
         return print(run_operation(ask, Method::PUT, &format!("snapshots/check{query}"))?);
     };
     run_nodes(async {

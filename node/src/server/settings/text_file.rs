@@ -132,9 +132,8 @@ fn is_der(bytes: &[u8]) -> bool {
 /// are also removed, for compatibility with 0.2.0.
 pub fn word(file: &str) -> &str {
     let word = file.trim_matches(text::is_blank);
-    let quoted = |quote: char| word.strip_prefix(quote)?.strip_suffix(quote);
-    let typographic =
-        || word.strip_prefix(text::is_typographic_quote)?.strip_suffix(text::is_typographic_quote);
+    let quoted = |quote: char| word.strip_circumfix(quote, quote);
+    let typographic = || word.strip_circumfix(text::is_typographic_quote, text::is_typographic_quote);
     quoted('"').or_else(|| quoted('\'')).map(str::trim).or_else(typographic).unwrap_or(word)
 }
 

@@ -92,8 +92,6 @@ pub(crate) fn shown_of(entry: &Entry, now_ms: u64) -> Shown {
             let members = entry.sorted().into_iter().flat_map(|sorted| sorted.index().iter());
             members.map(|(score, name)| (Bytes::copy_from_slice(name), score.to_string().into())).collect()
         }
-        Some(Kind::Map | Kind::Values) => {
-            entry.map().or_else(|| entry.values()).map(texts).unwrap_or_default()
-        }
+        Some(Kind::Map | Kind::Values) => entry.map().or_else(|| entry.values()).map_or_default(texts),
     }
 }

@@ -214,7 +214,7 @@ impl ContributionHistory {
             }
         }
         let text = |put: Option<(Stamp, &Bytes)>, added: Option<i128>| {
-            let put = put.map(|(_, text)| text.clone()).unwrap_or_default();
+            let put = put.map_or_default(|(_, text)| text.clone());
             // Increments that are concurrent with a value other than a number leave it as it is.
             let base =
                 if put.is_empty() { Some(0) } else { String::from_utf8_lossy(&put).parse::<i128>().ok() };

@@ -193,7 +193,7 @@ impl Watch {
         let now_ms = self.now_ms();
         let seen = self.seen.lock();
         let held = seen.replica.entries().get(key);
-        let expected = held.map(|entry| shown_of(entry, now_ms)).unwrap_or_default();
+        let expected = held.map_or_default(|entry| shown_of(entry, now_ms));
         if *shown != expected {
             let key = super::show(key);
             let detail = format!("{key} was read as {shown:?}, expected {expected:?}");

@@ -82,7 +82,7 @@ impl<'a> Round<'a> {
 
     fn owners(&self) -> String {
         let slot = slot_of(self.prefix.as_bytes());
-        let ranges = self.cluster.engine(self.node).map(|engine| engine.slots()).unwrap_or_default();
+        let ranges = self.cluster.engine(self.node).map_or_default(|engine| engine.slots());
         let range = ranges.iter().filter(|range| (range.first..=range.last).contains(&slot));
         Vec::from_iter(range.flat_map(|range| &range.owners).map(ToString::to_string)).join(" ")
     }

@@ -62,7 +62,7 @@ impl<'a> Counters<'a> {
             format!("{fault:?}: {shown:?}, allowed {allowed:?}")
         });
         let pairs = call_once(cluster, 0, "all", &["HGETALL", &self.runs]).await?.numbers()?;
-        let runs = BTreeMap::from_iter(pairs.chunks_exact(2).map(|pair| (pair[0], pair[1])));
+        let runs = BTreeMap::from_iter(pairs.as_chunks().0.iter().map(|&[attempt, runs]| (attempt, runs)));
         for (attempt, reply) in (0..).zip(&attempts) {
             let runs = runs.get(&attempt).copied().unwrap_or(0);
             let rule = if runs > 1 { "no command runs twice" } else { "an answered write is not lost" };

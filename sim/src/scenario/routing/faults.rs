@@ -272,7 +272,7 @@ pub(super) fn primary_of(cluster: &Cluster, key: &str) -> Result<usize, Failed> 
         return Ok(0);
     }
     let slot = slot_of(key.as_bytes());
-    let ranges = cluster.engine(0).map(|engine| engine.slots()).unwrap_or_default();
+    let ranges = cluster.engine(0).map_or_default(|engine| engine.slots());
     let range = ranges.iter().find(|range| (range.first..=range.last).contains(&slot));
     let first = range.and_then(|range| range.owners.first()).map(ToString::to_string);
     let primary = (0..cluster.len()).find(|node| Some(node_name(*node)) == first);

@@ -271,7 +271,7 @@ impl Request {
         let (node, port) = self.connect(run)?;
         let number = (workload.kind != ValueKind::Counter)
             .then(|| run.record.lock().key(key).begin(field, action == Action::Delete, run.now_ms()));
-        let value = number.map(|number| request::value(workload, number, &mut self.rng)).unwrap_or_default();
+        let value = number.map_or_default(|number| request::value(workload, number, &mut self.rng));
         let commands = request::encode(workload, action, (&run.plan.key_name(key), field), &value);
         let reply = request::send(port, &commands, self.timeout(workload)).await;
         // `HDEL` removes only a field that it finds. `DEL` counts whatever it replies.

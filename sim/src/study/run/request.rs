@@ -37,8 +37,7 @@ pub(super) fn number_in(workload: &Workload, value: &[u8]) -> Option<u64> {
 
 /// Returns the [number](number_in) in each field of an entry, `now_ms` after the first node started.
 pub(super) fn values_in(entry: Option<&Entry>, workload: &Workload, now_ms: u64) -> Vec<Option<u64>> {
-    let shown =
-        entry.map(|entry| shown_of(entry, FixedTime::UNIX_SECONDS * 1000 + now_ms)).unwrap_or_default();
+    let shown = entry.map_or_default(|entry| shown_of(entry, FixedTime::UNIX_SECONDS * 1000 + now_ms));
     let name =
         |field: usize| if workload.kind == ValueKind::Hash { field.to_string() } else { String::new() };
     (0..workload.fields).map(|field| number_in(workload, shown.get(name(field).as_bytes())?)).collect()

@@ -66,9 +66,9 @@ impl<T, C, K> TypedCache<T, C, K> {
     }
 
     /// Like [`full`](Self::full), but does not allocate for a short key.
-    pub(super) fn full_inline(&self, key: impl TypedKey<K>) -> SmallVec<[u8; 64]> {
-        let mut full = SmallVec::from_slice(&self.prefix);
-        key.with_bytes(|key| full.extend_from_slice(key));
+    pub(super) fn full_inline(&self, key: impl TypedKey<K>) -> SmallVec<u8, 64> {
+        let mut full = SmallVec::from(&self.prefix[..]);
+        key.with_bytes(|key| full.extend_from_slice_copy(key));
         full
     }
 }

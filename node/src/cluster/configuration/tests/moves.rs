@@ -163,7 +163,7 @@ fn slow_move_is_reported_once_it_has_delayed_a_change_for_half_a_minute() {
     let blocked = Notice::Blocked(Blocker { reason: BlockReason::SlotsMoving, nodes, since_ms: 40_000 });
     for now_ms in [10_000, 39_999, 40_000, 50_000] {
         cluster.note_blocker(start + Duration::from_millis(now_ms), now_ms);
-        assert_eq!(cluster.take_notices().first(), Some(&blocked).filter(|_| now_ms == 40_000));
+        assert_eq!(cluster.take_notices().first(), (now_ms == 40_000).then_some(&blocked));
     }
     assert!(!cluster.is_blocked_by_failure());
 }

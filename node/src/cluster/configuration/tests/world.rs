@@ -456,7 +456,7 @@ impl World {
 
     /// Returns the members that a node's configuration lists.
     pub(super) fn members(&mut self, node: usize) -> Vec<NodeId> {
-        let known = self.cluster(node).configuration().map(Configuration::members).unwrap_or_default();
+        let known = self.cluster(node).configuration().map_or_default(Configuration::members);
         known.iter().map(|member| member.node.clone()).collect()
     }
 
@@ -477,7 +477,7 @@ impl World {
         }
         let running = self.nodes.iter().filter_map(|node| node.cluster.as_ref());
         let shown = running.map(|cluster| {
-            let members = cluster.configuration().map(Configuration::members).unwrap_or_default();
+            let members = cluster.configuration().map_or_default(Configuration::members);
             let members: Vec<u64> = members.iter().map(|member| member.incarnation).collect();
             let epoch =
                 cluster.configuration().map(|known| (known.lineage().founded_ms, known.epoch().to_string()));

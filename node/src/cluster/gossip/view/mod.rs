@@ -204,7 +204,7 @@ impl MembershipView {
     pub(crate) fn forget(&mut self, node: &NodeId, incarnations: &BTreeSet<u64>) -> Vec<ViewEvent> {
         let listed = self.peers.get(node).map(|peer| peer.info.clone());
         let meant = listed.filter(|info| incarnations.contains(&info.incarnation));
-        meant.map(|info| self.dismiss(&info)).unwrap_or_default()
+        meant.map_or_default(|info| self.dismiss(&info))
     }
 
     /// Removes a peer from the view, and ignores further gossip about this incarnation.

@@ -72,7 +72,7 @@ fn labelled<M: Default, N>(
 /// the `_total` suffix.
 pub(super) fn to_prometheus_format(text: &str) -> String {
     let counters: BTreeSet<&str> =
-        text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter")).collect();
+        text.lines().filter_map(|line| line.strip_circumfix("# TYPE ", " counter")).collect();
     let mut old = String::with_capacity(text.len());
     for line in text.lines() {
         let mut words = line.splitn(4, ' ');

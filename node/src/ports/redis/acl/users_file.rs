@@ -63,7 +63,7 @@ fn user(words: &[&str]) -> Result<User, String> {
     let (name, rules) = match words {
         [first, name, rules @ ..] if first.eq_ignore_ascii_case("user") => (name_of(name.as_bytes())?, rules),
         _ => {
-            let note = words.first().map(|first| text::look_alike_note(first)).unwrap_or_default();
+            let note = words.first().map_or_default(|first| text::look_alike_note(first));
             return Err(format!(
                 "it should begin with `user` and a name (from a redis.conf, copy only such lines){note}"
             ));

@@ -1,5 +1,7 @@
 //! The cursor and the options of all scan commands, and the reply to `HSCAN`, `SSCAN` and `ZSCAN`.
 
+use std::fmt::NumBuffer;
+
 use rumour_crdt::{Fields, Member, Payload};
 
 use crate::base::glob;
@@ -74,7 +76,7 @@ pub(crate) fn scan_elements<P: Payload + 'static>(
 /// Starts the reply with the next cursor. `len` strings must follow.
 fn start_page(reply: &mut Reply<'_>, next: u64, len: usize) {
     reply.array(2);
-    reply.bulk(itoa::Buffer::new().format(next));
+    reply.bulk(next.format_into(&mut NumBuffer::new()));
     reply.array(len);
 }
 

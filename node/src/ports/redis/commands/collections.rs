@@ -16,6 +16,6 @@ pub(crate) fn read_collection<P: Payload + 'static, R: Default>(
 ) -> Result<R, CommandError> {
     session.engine.read(key, |view| {
         let now_ms = view.map_or(0, |view| view.now_ms());
-        Ok(fields_of(view)?.map(|fields| read(fields, now_ms)).unwrap_or_default())
+        Ok(fields_of(view)?.map_or_default(|fields| read(fields, now_ms)))
     })
 }

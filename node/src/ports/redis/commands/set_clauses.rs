@@ -60,7 +60,7 @@ impl SetClauses {
 
 /// Returns the positions of the `DEPENDS` keys, or an empty range if the request is malformed.
 pub(crate) fn parents(args: Args<'_>) -> Range<usize> {
-    SetClauses::parse(args).map(|clauses| clauses.parents).unwrap_or_default()
+    SetClauses::parse(args).map_or_default(|clauses| clauses.parents)
 }
 
 /// Returns whether the clauses are well-formed and do not include `TOKEN`.

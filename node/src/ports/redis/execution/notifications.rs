@@ -17,7 +17,7 @@ const DELETED: Event = ('g', "del");
 const EXPIRE: Event = ('g', "expire");
 
 /// The version and the number of elements of each key before a command runs, if the key can be written.
-pub(super) struct Before(SmallVec<[Option<(Version, usize)>; 2]>);
+pub(super) struct Before(SmallVec<Option<(Version, usize)>, 2>);
 
 impl Before {
     pub(super) fn of(session: &mut Session, command: &Command, args: Args<'_>) -> Self {

@@ -20,7 +20,7 @@ use crate::ports::redis::session::Session;
 use crate::replica::error::CacheError;
 
 /// The keys of a request. Most requests have one.
-type KeyList<'a> = SmallVec<[&'a [u8]; 4]>;
+type KeyList<'a> = SmallVec<&'a [u8], 4>;
 
 /// Copies of keys in one buffer.
 #[derive(Debug, Default)]
@@ -197,7 +197,7 @@ impl PendingRequest {
     pub(crate) fn add_following_keys<'a>(&mut self, next: impl Iterator<Item = Args<'a>>, session: &Session) {
         let Some((first, kind)) = batchable(self.args.args()) else { return };
         let engine = &session.engine;
-        let mut updates = SmallVec::<[Request<'a>; 16]>::new();
+        let mut updates = SmallVec::<Request<'a>, 16>::new();
         let has_foreign = first.key_args(self.args.args()).any(|key| !engine.serves_key(key));
         let has_several = first.key_args(self.args.args()).nth(1).is_some();
         for args in next {

@@ -58,11 +58,7 @@ impl TransactionState {
     }
 
     /// Returns the keys that a request uses when it is executed, including the watched ones for `EXEC`.
-    pub(crate) fn keys_of<'a>(
-        &'a self,
-        command: &'static Command,
-        args: Args<'a>,
-    ) -> SmallVec<[&'a [u8]; 4]> {
+    pub(crate) fn keys_of<'a>(&'a self, command: &'static Command, args: Args<'a>) -> SmallVec<&'a [u8], 4> {
         let mut keys = SmallVec::new();
         self.executed_by(command, args).for_each(|(command, args)| keys.extend(command.key_args(args)));
         if command.is(Control::Exec) {

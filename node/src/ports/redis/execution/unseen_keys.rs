@@ -29,7 +29,7 @@ pub(super) fn unseen_by<'a>(
         return None;
     }
     let key = args.at(1);
-    let mut fields = SmallVec::<[&[u8]; 4]>::new();
+    let mut fields = SmallVec::<&[u8], 4>::new();
     if command.categories & category::HASH != 0 {
         // `FIELDS` and a count precede the names.
         fields.extend(args.from(2).skip_while(|word| !word.eq_ignore_ascii_case(b"fields")).skip(2));

@@ -1,5 +1,7 @@
 //! Passes the commands of a script to the host, and converts the replies to Lua values.
 
+use std::fmt::NumBuffer;
+
 use bytes::BytesMut;
 use mlua::{BString, Error, IntoLua, Lua, LuaString, MultiValue, Value};
 
@@ -122,7 +124,9 @@ impl<'a> Calls<'a> {
 /// Appends a number without losing digits. Whole numbers have no exponent, so that commands accept them.
 fn write_argument(request: &mut Vec<u8>, number: f64) {
     match truncate(number) {
-        whole if whole as f64 == number => request.extend(itoa::Buffer::new().format(whole).as_bytes()),
+        whole if whole as f64 == number => {
+            request.extend(whole.format_into(&mut NumBuffer::new()).as_bytes());
+        }
         _ if number.is_nan() => request.extend(b"nan"),
         _ => request.extend(format_f64(number).as_bytes()),
     }

@@ -124,7 +124,7 @@ fn reword(message: &str) -> String {
     if let Some(rest) = message.strip_prefix("invalid argument #") {
         return format!("bad argument #{rest}");
     }
-    match message.strip_prefix("missing argument #").and_then(|rest| rest.strip_suffix(" expected)")) {
+    match message.strip_circumfix("missing argument #", " expected)") {
         Some(rest) => format!("bad argument #{rest} expected, got no value)"),
         None => message.to_owned(),
     }

@@ -1,5 +1,6 @@
 //! Conversions between Lua values, numbers and text, as Lua 5.1 makes them.
 
+use std::fmt::NumBuffer;
 use std::io::Write;
 
 use mlua::{Error, Lua, LuaString, MultiValue, Value};
@@ -44,7 +45,7 @@ pub(super) fn write_number(out: &mut Vec<u8>, number: f64, digits: usize) {
     }
     let whole = number as u64;
     if whole as f64 == number && whole < 10_u64.pow(digits as u32) {
-        return out.extend_from_slice(itoa::Buffer::new().format(whole).as_bytes());
+        return out.extend_from_slice(whole.format_into(&mut NumBuffer::new()).as_bytes());
     }
     let scientific = format!("{number:.*e}", digits - 1);
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));

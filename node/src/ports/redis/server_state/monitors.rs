@@ -81,7 +81,7 @@ impl Monitors {
     }
 
     pub(crate) fn take(&self, id: u64) -> String {
-        self.feeds.lock().get_mut(&id).map(|feed| std::mem::take(&mut feed.unsent)).unwrap_or_default()
+        self.feeds.lock().get_mut(&id).map_or_default(|feed| std::mem::take(&mut feed.unsent))
     }
 }
 

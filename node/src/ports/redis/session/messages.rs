@@ -155,7 +155,7 @@ impl Session {
     pub(crate) fn update_subscribed(&mut self) {
         let counts = Topic::ALL.map(|topic| self.subscriber.as_ref().map_or(0, |it| it.names(topic).len()));
         self.subscribed = counts != [0; 3];
-        let backlog = self.subscriber.as_deref().map(Subscriber::gauge).unwrap_or_default();
+        let backlog = self.subscriber.as_deref().map_or_default(Subscriber::gauge);
         self.client.update(|details| {
             details.subscriptions = counts;
             details.backlog = backlog;

@@ -78,7 +78,7 @@ impl SyncSession {
             SyncReply::Root { clock, given, repeated, compared } => {
                 replica.follow(clock, repeated.as_ref().map_or(Stamp::ZERO, |repeated| repeated.flushed));
                 self.basis.has_received_table = repeated.is_some();
-                let owners = repeated.map(|repeated| repeated.owners).unwrap_or_default();
+                let owners = repeated.map_or_default(|repeated| repeated.owners);
                 if self.basis.has_received_table {
                     self.basis.ended = replica.progress().merge_table(&owners, replica.clock.send_time());
                     replica.remover().collect(now);

@@ -88,7 +88,7 @@ impl Primaries {
             offers: self.offers.clone(),
             keeps: if self.ignores(recipient) { SlotSet::all() } else { &self.leads | &self.claiming },
             is_preparing: self.is_preparing(),
-            side: self.members.get(recipient).map(|member| member.own_side).unwrap_or_default(),
+            side: self.members.get(recipient).map_or_default(|member| member.own_side),
             is_claim: false,
             option_tag: 1,
             partition: self.partition,

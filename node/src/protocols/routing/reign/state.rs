@@ -204,7 +204,7 @@ impl ReignState {
         let former = self.latest().filter(|former| is_inherited(former));
         let earliest = self.latest().map_or(0, |latest| latest.id.began.bits().saturating_add(1));
         let id = ReignId { began: now.max(Hlc::from_bits(earliest)), primary: me };
-        let mut primaries = former.map(|former| former.primaries.clone()).unwrap_or_default();
+        let mut primaries = former.map_or_default(|former| former.primaries.clone());
         primaries.retain(|primary| *primary != me);
         primaries.insert(0, me);
         primaries.truncate(PRIMARIES_LIMIT);

@@ -25,7 +25,7 @@ struct Target {
 /// Returns the rank of the slowest of the `peers` that a quorum of `copies` owners needs. This node is the owner that
 /// is missing among them, if there is one.
 fn slowest_needed(peers: impl Iterator<Item = Rank>, copies: usize) -> Rank {
-    let mut ranks: SmallVec<[Rank; 8]> = peers.collect();
+    let mut ranks: SmallVec<Rank, 8> = peers.collect();
     ranks.sort_unstable();
     let needed = copies / 2 + usize::from(ranks.len() == copies);
     ranks.get(needed.saturating_sub(1)).copied().unwrap_or(Rank::LAST)
@@ -98,7 +98,7 @@ impl Fanout {
     }
 
     fn append_routed(&self, routing: &Routing, buffer: &Buffer, is_unit: bool, is_quorum: bool) {
-        let mut routed: SmallVec<[(&PeerQueue, Target); 64]> = SmallVec::new();
+        let mut routed: SmallVec<(&PeerQueue, Target), 64> = SmallVec::new();
         for (item, slot) in buffer.slots().enumerate() {
             // While a slot moves, its former owners must form a quorum too.
             let slowest = if is_quorum && routing.of(slot).all(|(_, is_owner)| is_owner) {

@@ -123,7 +123,7 @@ pub(crate) struct FrameAnswer<'a> {
 
 /// A frame that the peer has acknowledged.
 pub(crate) struct Acknowledged {
-    pub(crate) segments: SmallVec<[Segment; 1]>,
+    pub(crate) segments: SmallVec<Segment, 1>,
     /// The number of its records that were not logged again.
     pub(crate) records: usize,
     /// The waiters whose changes the peer now has.

@@ -164,7 +164,7 @@ impl Outbox {
         }
         // The delta of a large collection is much smaller than the key, even if it waits for long.
         let is_kept = fits && (self.linked.is_some() || record.is_delta());
-        self.push_checked(record.key, Some(pending).filter(|_| is_kept), priority, follows)
+        self.push_checked(record.key, is_kept.then_some(pending), priority, follows)
     }
 
     /// Like [`push`](Self::push), for a record by key.

@@ -112,8 +112,8 @@ fn unreachable_member_blocks_the_watermark_until_forgotten() {
     let mut nodes = Nodes::new(3);
     nodes.sync_all(&[0, 1, 2]);
     let before = nodes.clock();
-    for node in 0..2 {
-        nodes.all[node].away(&name(2));
+    for marks in &mut nodes.all[..2] {
+        marks.away(&name(2));
     }
     nodes.sync_all(&[0, 1]);
     nodes.sync_all(&[0, 1]);
@@ -154,9 +154,9 @@ fn watermark_computed_without_an_owner_is_ignored() {
     let mut nodes = Nodes::new(3);
     let clock = nodes.clock();
     // Nodes 0 and 1 do not know node 2, which knows both.
-    for node in 0..2 {
-        nodes.all[node] = Watermarks::new(name(node), actor(node), PUBLISH_DELAY);
-        nodes.all[node].met(&name(1 - node), actor(1 - node), clock);
+    for (node, marks) in nodes.all[..2].iter_mut().enumerate() {
+        *marks = Watermarks::new(name(node), actor(node), PUBLISH_DELAY);
+        marks.met(&name(1 - node), actor(1 - node), clock);
     }
     nodes.sync_all(&[0, 1]);
     let (now, clock) = (nodes.now, nodes.clock());

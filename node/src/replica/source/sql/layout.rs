@@ -166,7 +166,7 @@ impl Layout {
 
     /// Applies `text` to the name of the stamp column. Returns an empty string if there is none.
     fn with_stamp(&self, text: impl FnOnce(&str) -> String) -> String {
-        self.stamp.as_ref().map(|stamp| text(&stamp.name)).unwrap_or_default()
+        self.stamp.as_ref().map_or_default(|stamp| text(&stamp.name))
     }
 }
 

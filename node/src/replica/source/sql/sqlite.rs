@@ -190,7 +190,7 @@ impl Database for Sqlite {
         below: Option<WriteStamp>,
     ) -> Result<usize, Failure> {
         let condition = below.map_or_else(|| "TRUE".into(), |_| layout.is_marker_below("?4"));
-        let stamp = below.map(|below| below.0.to_vec()).unwrap_or_default();
+        let stamp = below.map_or_default(|below| below.0.to_vec());
         let changes: Vec<_> =
             keys.iter().map(|key| Change { key, value: None, stamp: stamp.clone() }).collect();
         self.write(&[format!("DELETE {} AND {condition}", from_row(layout))], layout, &changes).await

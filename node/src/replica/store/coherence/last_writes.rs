@@ -8,7 +8,7 @@ use crate::replica::progress::ANY_WRITER;
 /// The nodes that have changed an entry under its epoch, each with the time of its latest change. The entry
 /// itself cannot provide this, because a removal leaves no trace of its writer.
 #[derive(Debug, Clone, Default)]
-pub(in crate::replica::store) struct LastWrites(SmallVec<[(ActorId, Hlc); 1]>);
+pub(in crate::replica::store) struct LastWrites(SmallVec<(ActorId, Hlc), 1>);
 
 impl LastWrites {
     pub(in crate::replica::store) fn as_slice(&self) -> &[(ActorId, Hlc)] {

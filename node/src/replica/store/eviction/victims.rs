@@ -56,7 +56,7 @@ struct Quota {
     victims: usize,
 }
 
-type Candidates = SmallVec<[Candidate; BATCH_VICTIMS]>;
+type Candidates = SmallVec<Candidate, BATCH_VICTIMS>;
 
 /// The candidates with the lowest ranks for one batch. They stay in the order of the sample, which groups them by shard.
 #[derive(Default)]

@@ -10,7 +10,7 @@ const INLINE: usize = 4;
 /// The actors of one shard's records. The table only grows until the shard is empty.
 #[derive(Default)]
 pub(in crate::replica::store) struct Actors {
-    ids: SmallVec<[ActorId; INLINE]>,
+    ids: SmallVec<ActorId, INLINE>,
     /// The numbers of all but the first [`INLINE`] actors.
     numbers: HashTable<u16>,
 }

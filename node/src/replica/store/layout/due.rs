@@ -80,7 +80,7 @@ impl DueTimes {
 
     pub(in crate::replica::store) fn slots_with_spent_shares(&self) -> impl Iterator<Item = usize> + use<> {
         let spent = self.spent;
-        (0..(u64::BITS - spent.leading_zeros()) as usize).filter(move |slot| spent >> slot & 1 == 1)
+        (0..spent.bit_width() as usize).filter(move |slot| spent >> slot & 1 == 1)
     }
 
     pub(in crate::replica::store) fn forget_spent_shares(&mut self, slot: usize) {

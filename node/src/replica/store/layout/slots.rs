@@ -185,7 +185,7 @@ impl SlotMut<'_> {
         key: &[u8],
         now_ms: u64,
     ) -> bool {
-        let records = Some(&mut self.slot.records).filter(|_| self.counts.expiring_elements > 0);
+        let records = (self.counts.expiring_elements > 0).then_some(&mut self.slot.records);
         let record = records.and_then(|records| records.find_mut(hash, |record| record.key() == key));
         record.is_some_and(|record| record.report_expired_fields(now_ms))
     }
@@ -356,7 +356,7 @@ struct Open<'a> {
 
 impl Drop for Open<'_> {
     fn drop(&mut self) {
-        let tags = self.state.as_ref().map(|entry| listed(entry.tags())).unwrap_or_default();
+        let tags = self.state.as_ref().map_or_default(|entry| listed(entry.tags()));
         self.tags.replace(self.slot, self.hash, &self.tags_before, &tags);
         let (Some(entry), Some(place)) = (self.state.take(), self.place.take()) else {
             self.usage.shares.reweigh(self.slot, self.hash, self.key, self.weight_before, 0);

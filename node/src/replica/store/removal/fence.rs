@@ -26,7 +26,7 @@ pub(in crate::replica::store) type PrunedDots =
     Mutex<BTreeMap<(usize, u64), VersionVector>, rank::PrunedDots>;
 
 /// The dots of an entry before a change that may prune its version vector. See [`Store::note_replaced`].
-pub(crate) type ReplacedDots = SmallVec<[Dot; 8]>;
+pub(crate) type ReplacedDots = SmallVec<Dot, 8>;
 
 /// The dead records that were removed in this period and the one before, although their writes did not count as
 /// merged. The other owners remove theirs a moment later, and would otherwise send them back in turn. Each is the sum

@@ -64,7 +64,7 @@ impl Address {
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.tls == Some(true) { "https" } else { "http" };
-        let port = self.port.map(|port| format!(":{port}")).unwrap_or_default();
+        let port = self.port.map_or_default(|port| format!(":{port}"));
         write!(f, "{scheme}://{}{port}{}", self.host, self.path)
     }
 }

@@ -33,7 +33,7 @@ impl Catalog {
     fn add(&mut self, docs: &Value) {
         let safe = |value: &Value| escaped(text(value).unwrap_or_default().as_bytes(), &[]);
         for (name, about) in pairs(docs) {
-            let summary = field(about, "summary").map(safe).unwrap_or_default();
+            let summary = field(about, "summary").map_or_default(safe);
             self.0.insert(safe(name).to_lowercase().replace('|', " "), summary);
             if let Some(subcommands) = field(about, "subcommands") {
                 self.add(subcommands);

@@ -133,9 +133,8 @@ impl Prompt {
     /// Returns the prompt text, for example `app@127.0.0.1:7401[3](TX)> `.
     fn text(&self) -> String {
         let state = self.session.state();
-        let user = state.user().map(|user| escaped(user, &[]) + "@").unwrap_or_default();
-        let database =
-            state.database().map(|number| format!("[{}]", escaped(number, &[]))).unwrap_or_default();
+        let user = state.user().map_or_default(|user| escaped(user, &[]) + "@");
+        let database = state.database().map_or_default(|number| format!("[{}]", escaped(number, &[])));
         let transaction = match (state.in_transaction(), state.is_aborted()) {
             (true, _) => "(TX)",
             (_, true) => "(TX lost)",

@@ -26,7 +26,7 @@ fn encode((span, ended): &Ended) -> Value {
     json!({
         "traceId": format!("{:032x}", span.context.trace_id),
         "spanId": format!("{:016x}", span.context.span_id),
-        "parentSpanId": span.parent_id.map(|id| format!("{id:016x}")).unwrap_or_default(),
+        "parentSpanId": span.parent_id.map_or_default(|id| format!("{id:016x}")),
         "name": span.name,
         "kind": match span.kind { SpanKind::Server => 2, SpanKind::Client => 3, _ => 1 },
         "startTimeUnixNano": ended.saturating_sub(span.took).as_nanos().to_string(),

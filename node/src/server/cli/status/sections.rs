@@ -54,7 +54,7 @@ pub(super) fn print_configuration(status: &Status) -> Result<(), Failure> {
 
 pub(super) fn print_sources(status: &Status) -> Result<(), Failure> {
     for (namespace, SourceStatus { queued, oldest_ms, written, rejected, error, .. }) in &status.sources {
-        let error = error.as_ref().map(|error| format!("; {}", error.escape_debug())).unwrap_or_default();
+        let error = error.as_ref().map_or_default(|error| format!("; {}", error.escape_debug()));
         outln!(
             "source of {namespace}: {queued} queued, the oldest for {oldest_ms} ms, {written} written, {rejected} rejected{error}"
         )?;

@@ -78,7 +78,7 @@ fn lines_with(
     before_margins: &str,
 ) -> impl Iterator<Item = String> + use<> {
     let Verdict { health, margins, cause, action, .. } = verdict;
-    let cause = cause.as_ref().map(|cause| format!(": {cause}")).unwrap_or_default();
+    let cause = cause.as_ref().map_or_default(|cause| format!(": {cause}"));
     let summary = format!("{}{after_health}{cause}", health.to_string().to_uppercase());
     let margins = margins.map(|margins| {
         let quorums =

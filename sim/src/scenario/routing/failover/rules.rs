@@ -92,7 +92,7 @@ impl Review<'_> {
         let mut hashes = Vec::new();
         for name in ["added", "left", "right"] {
             let pairs = reader.call(&["HGETALL", &self.caller.key(name)]).await?.indices()?;
-            hashes.push(BTreeMap::from_iter(pairs.chunks_exact(2).map(|pair| (pair[0], pair[1]))));
+            hashes.push(BTreeMap::from_iter(pairs.as_chunks().0.iter().map(|&[number, sum]| (number, sum))));
         }
         for call in &self.calls {
             let runs_in = |hash: usize| hashes[hash].get(&call.number).map_or(0, |sum| sum / call.number);

@@ -120,7 +120,7 @@ pub(super) fn members(
             node: node.clone(),
             state,
             zone: listed.map_or(place.zone, |member| member.zone.clone()),
-            addr: listed.map(|member| member.addr.clone()).unwrap_or_default(),
+            addr: listed.map_or_default(|member| member.addr.clone()),
             slots: listed.map_or(place.slots, |member| member.slots),
             link: listed.and_then(|member| member.link),
             clock_off_ms: listed.and_then(|member| member.clock_off_ms).filter(|_| !is_away),
@@ -158,7 +158,7 @@ pub(super) fn judge(
     let some = |ailment| Some(ailing(&[ailment])).filter(|nodes| !nodes.is_empty());
     let me = &status.node;
     let gone = ailing(&[MemberProblem::Away, MemberProblem::Maintenance]);
-    let placed = status.configuration.as_ref().map(|known| &known.members[..]).unwrap_or_default();
+    let placed = status.configuration.as_ref().map_or_default(|known| &known.members[..]);
     let reachable = placed.iter().filter(|node| !gone.contains(node)).count();
     let spare = reachable.checked_sub(placed.len() / 2 + 1);
     let bring_back = advice::bring_back(&gone);

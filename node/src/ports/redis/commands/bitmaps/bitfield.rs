@@ -15,7 +15,7 @@ pub(crate) fn bitfield(session: &mut Session, args: Args<'_>, reply: &mut Reply<
     let Some(last) = written.clone().map(|operation| operation.field.offsets().end - 1).max() else {
         return read(session, args.at(1), &operations, reply);
     };
-    let written: SmallVec<[_; 4]> =
+    let written: SmallVec<_, 4> =
         written.map(|operation| bits::bytes_of(operation.field.offsets())).collect();
     session.engine.write(args.at(1), |key| {
         let len = string(key.view())?.map_or(0, |value| value.len());

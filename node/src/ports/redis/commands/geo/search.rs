@@ -31,7 +31,7 @@ pub(crate) fn search(
         let now_ms = view.map_or(0, |view| view.now_ms());
         let locate: Locate<'_> = &|member| score(fields, member, now_ms).map(point_of);
         let query = Query::parse(form, args, fields.map(|_| locate))?;
-        let matches = fields.map(|fields| find(fields, &query)).unwrap_or_default();
+        let matches = fields.map_or_default(|fields| find(fields, &query));
         Ok::<_, CommandError>((query, matches))
     })?;
     match query.order {

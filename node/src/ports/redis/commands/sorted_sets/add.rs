@@ -182,7 +182,7 @@ impl Options {
 pub(crate) fn zadd(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (options, at) = Options::parse(args)?;
     let pair = |at| Ok((parse_f64(args.at(at)).ok_or(CommandError::NotAFloat)?, args.at(at + 1)));
-    let pairs = (at..args.len()).step_by(2).map(pair).collect::<Result<SmallVec<[_; 4]>, CommandError>>()?;
+    let pairs = (at..args.len()).step_by(2).map(pair).collect::<Result<SmallVec<_, 4>, CommandError>>()?;
     options.add(session, args.at(1), &pairs, reply)
 }
 

@@ -1,5 +1,7 @@
 //! Entry IDs as arguments and in replies.
 
+use std::fmt::NumBuffer;
+
 use rumour_crdt::StreamId;
 use smallvec::SmallVec;
 
@@ -93,10 +95,10 @@ pub(super) fn previous(StreamId { ms, seq }: StreamId) -> Option<StreamId> {
     Some(StreamId { ms: ms.checked_sub(borrows.into())?, seq })
 }
 
-pub(super) fn format(StreamId { ms, seq }: StreamId) -> SmallVec<[u8; 48]> {
-    let mut digits = itoa::Buffer::new();
-    let mut text = SmallVec::<[u8; 48]>::from_slice(digits.format(ms).as_bytes());
+pub(super) fn format(StreamId { ms, seq }: StreamId) -> SmallVec<u8, 48> {
+    let mut digits = NumBuffer::new();
+    let mut text = SmallVec::<u8, 48>::from(ms.format_into(&mut digits).as_bytes());
     text.push(b'-');
-    text.extend_from_slice(digits.format(seq).as_bytes());
+    text.extend_from_slice_copy(seq.format_into(&mut digits).as_bytes());
     text
 }

@@ -10,7 +10,7 @@ use crate::ports::redis::execution::executor::Executor;
 use crate::ports::redis::protocol::Args;
 use crate::protocols::forwarding::{ExecutingNode, SlotVisit};
 
-type Slots = SmallVec<[u16; 8]>;
+type Slots = SmallVec<u16, 8>;
 
 #[derive(Debug, Default)]
 pub(super) struct EnteredSlots {

@@ -18,7 +18,7 @@ pub(super) struct UnconfirmedReply {
     /// The reply's place in the output. It is empty if the request is deferred or blocked.
     place: Range<usize>,
     /// The slots of the keys that the request names.
-    slots: SmallVec<[u16; 4]>,
+    slots: SmallVec<u16, 4>,
 }
 
 impl Pipeline {

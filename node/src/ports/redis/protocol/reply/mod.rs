@@ -3,6 +3,8 @@
 //! Types that RESP2 lacks are encoded as Redis does: maps and sets as arrays, and verbatim text as a bulk
 //! string.
 
+use std::fmt::NumBuffer;
+
 use bytes::{BufMut, BytesMut};
 
 use super::command_error::{CommandError, CommandResult};
@@ -305,7 +307,7 @@ impl<'a> Reply<'a> {
             100..1000 => self.out.extend_from_slice(&[kind, digit(100), digit(10), digit(1), b'\r', b'\n']),
             _ => {
                 self.out.put_u8(kind);
-                self.out.put_slice(itoa::Buffer::new().format(value).as_bytes());
+                self.out.put_slice(value.format_into(&mut NumBuffer::new()).as_bytes());
                 self.end_line();
             }
         }

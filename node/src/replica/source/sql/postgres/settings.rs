@@ -129,7 +129,7 @@ fn parameters_of(url: &str) -> Option<Parameters> {
     let mut given = Parameters::new();
     for (name, value) in [
         ("host", url.host_str().unwrap_or_default().trim_matches(['[', ']'])),
-        ("port", &url.port().map(|port| port.to_string()).unwrap_or_default()),
+        ("port", &url.port().map_or_default(|port| port.to_string())),
         ("user", url.username()),
         ("password", url.password().unwrap_or_default()),
         ("dbname", url.path().trim_start_matches('/')),

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use rumour_crdt::reconcile::Position;
 use rumour_crdt::{ActorId, Entry, Hlc};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::pins::Pin;
 use crate::base::database::{JOURNAL, database_of};
@@ -329,10 +329,10 @@ impl Store {
             if let Some(contents) = entry.contents().filter(|_| may_be_undelivered) {
                 self.note_undelivered(contents.last_of(self.actor));
             }
-            (entry.version(), entry.newest(), writes.of(entry).collect::<SmallVec<[_; 4]>>())
+            (entry.version(), entry.newest(), writes.of(entry).collect::<SmallVec<_, 4>>())
         });
         let (version, newest, writes) = contributed.unwrap_or_else(|| {
-            (Entry::version_written(stamp), stamp, smallvec![(stamp.writer(), stamp.time)])
+            (Entry::version_written(stamp), stamp, SmallVec::inline([(stamp.writer(), stamp.time)]))
         });
         self.note_evictions();
         // Contributions outlive any epoch that is earlier than they are, so only a later one replaces them.
@@ -371,7 +371,7 @@ impl Store {
             return;
         }
         let (version, mut writers) = record.read(shard.actors(), |entry| {
-            (entry.version(), entry.seen().iter().map(|dot| dot.actor).collect::<SmallVec<[_; 4]>>())
+            (entry.version(), entry.seen().iter().map(|dot| dot.actor).collect::<SmallVec<_, 4>>())
         });
         writers.retain(|writer| {
             // A writer that has gone would never confirm that time.

@@ -149,7 +149,7 @@ impl NamespaceLimits<'_> {
 
     /// Returns the evictable ones among the next keys of a share. Keys are in hash order, so this is a random
     /// sample, and all keys are sampled equally often.
-    fn sample_share(&self, table: &Arc<ShareTable>, share: &Share) -> SmallVec<[Victim; SAMPLE_KEYS]> {
+    fn sample_share(&self, table: &Arc<ShareTable>, share: &Share) -> SmallVec<Victim, SAMPLE_KEYS> {
         let now_ms = self.memory.hooks.get().map_or(0, |hooks| (hooks.clock)().millis());
         let mut hand = *share.hand.lock();
         let mut sample = SmallVec::new();
@@ -159,7 +159,7 @@ impl NamespaceLimits<'_> {
             let index = usize::from(hand.slot) / SLOTS_PER_SHARD;
             let mut shard = self.store.lock_shard_for_read(index);
             let shares = &shard.usage().shares;
-            let mut keys = SmallVec::<[_; SAMPLE_KEYS]>::new();
+            let mut keys = SmallVec::<_, SAMPLE_KEYS>::new();
             if shares.belongs_to(Some(table)) {
                 keys.extend(
                     shares.keys_from(share, usize::from(hand.slot) % SLOTS_PER_SHARD, hand.hash).take(left),

@@ -357,7 +357,7 @@ fn extra_dots(flags: u8) -> usize {
 }
 
 #[inline]
-fn further(parts: &Parts<'_>, actors: &Actors) -> SmallVec<[Dot; EXTRA_DOTS_LIMIT]> {
+fn further(parts: &Parts<'_>, actors: &Actors) -> SmallVec<Dot, EXTRA_DOTS_LIMIT> {
     let mut rest = parts.further;
     let mut dots = SmallVec::new();
     while !rest.is_empty() {

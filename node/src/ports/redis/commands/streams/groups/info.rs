@@ -102,7 +102,7 @@ fn write_pending(count: usize, listed: &[Pending], group: Option<&Group<'_>>, re
         reply.array(3 + usize::from(group.is_some()));
         reply.bulk(id::format(pending.id));
         if let Some(group) = group {
-            reply.bulk(group.consumer(pending.consumer).map(|consumer| consumer.name).unwrap_or_default());
+            reply.bulk(group.consumer(pending.consumer).map_or_default(|consumer| consumer.name));
         }
         reply.unsigned(pending.delivered_ms);
         reply.unsigned(pending.deliveries);

@@ -16,7 +16,7 @@ pub(crate) fn xack(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
             return Ok(None);
         }
         // Redis checks the group before the IDs.
-        let mut ids = args.from(3).map(id::parse).collect::<Result<SmallVec<[_; 16]>, _>>()?;
+        let mut ids = args.from(3).map(id::parse).collect::<Result<SmallVec<_, 16>, _>>()?;
         ids.sort_unstable();
         ids.dedup();
         Ok::<_, CommandError>(Some(writer.drop_pending(&ids)?))
@@ -82,7 +82,7 @@ pub(crate) fn xpending(session: &mut Session, args: Args<'_>, reply: &mut Reply<
         for Pending { id, consumer, delivered_ms, deliveries } in selected {
             reply.array(4);
             reply.bulk(id::format(id));
-            reply.bulk(group.consumer(consumer).map(|consumer| consumer.name).unwrap_or_default());
+            reply.bulk(group.consumer(consumer).map_or_default(|consumer| consumer.name));
             reply.unsigned(now_ms.saturating_sub(delivered_ms));
             reply.unsigned(deliveries);
         }

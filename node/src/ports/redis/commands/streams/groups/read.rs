@@ -63,7 +63,7 @@ pub(crate) fn xreadgroup(session: &mut Session, args: Args<'_>, reply: &mut Repl
     for (key, start) in options.streams(args).filter(|_| options.keys.len() > 1) {
         let exists =
             session.engine.inspect(key, |view| group_of(view, reader.group).map(|it| it.is_some()))?;
-        exists.then_some(()).ok_or_else(|| missing(key))?;
+        exists.ok_or_else(|| missing(key))?;
         parse_start(start)?;
     }
     let mut parts = BytesMut::with_capacity(REPLY_BYTES_USUAL);

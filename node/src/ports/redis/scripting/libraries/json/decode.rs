@@ -211,7 +211,7 @@ fn leading_number(text: &[u8]) -> Option<(f64, usize)> {
 /// Reads one `\u` escape, or two that form a surrogate pair, and returns the character and their length.
 fn unicode_escape(text: &[u8]) -> Option<(char, usize)> {
     const ESCAPE_BYTES: usize = 6;
-    let units = text.chunks_exact(ESCAPE_BYTES).map_while(|escape| {
+    let units = text.as_chunks::<ESCAPE_BYTES>().0.iter().map_while(|escape| {
         let mut unit = [0; 2];
         hex::decode_to_slice(escape.strip_prefix(b"\\u")?, &mut unit).ok()?;
         Some(u16::from_be_bytes(unit))
