@@ -9,7 +9,7 @@ import redis
 key, mode, *ports = sys.argv[1:]
 addresses = [("127.0.0.1", int(port)) for port in ports]
 if mode == "sentinel":
-    client = redis.Sentinel(addresses, socket_timeout=5).master_for("mymaster")  # type: ignore[no-untyped-call]
+    client = redis.Sentinel(addresses, socket_timeout=5).master_for("mymaster")
 else:
     client = redis.Redis(*addresses[0], socket_timeout=5)
 
