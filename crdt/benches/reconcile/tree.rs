@@ -91,8 +91,8 @@ pub(crate) fn compare(ends: &[Planted; 2]) -> Course {
     let mut course = Course::default();
     let mut differing = vec![0];
     let (mut speaker, mut messages) = (0, 0);
-    for level in 0..ends[0].tree.levels.len() {
-        let [told, known] = [speaker, 1 - speaker].map(|end| &ends[end].tree.levels[level]);
+    for (first, second) in ends[0].tree.levels.iter().zip(&ends[1].tree.levels) {
+        let [told, known] = if speaker == 0 { [first, second] } else { [second, first] };
         let started = Instant::now();
         let children = differing.iter().flat_map(|node| node * CHILDREN..(node + 1) * CHILDREN);
         let message: Vec<(usize, u64)> = children.map(|child| (child, told[child])).collect();
