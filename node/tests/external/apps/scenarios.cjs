@@ -66,7 +66,7 @@ async function get(socketPath, path, headers) {
 
 const scenarios = {
   async "express-session"() {
-    const { RedisStore } = require("connect-redis");
+    const { RedisStore } = await import("connect-redis");
     const stores = await each(
       async (port) => new RedisStore({ client: await nodeRedis(port), prefix: `${RUN}:` }),
     );

@@ -35,6 +35,7 @@ done
 cd suite
 # These tests ignore --redis-url and connect to fixed ports, where another server may be listening.
 others="test_client_setinfo or test_module_loadex or test_psync or test_sync or TestPubSubRedisDown or (test_module and not test_module_list)"
+others+=" or test_subscriber_mode_rejects_regular_command_after_ssubscribe"
 # test_commands.py covers every data type, as well as SORT and DUMP. The asynchronous client adds further tests of streams.
 url=redis://127.0.0.1:$port/0
 ../venv/bin/python -m pytest tests/test_{commands,function,hash,lock,pubsub,scripting,asyncio/test_commands}.py \
