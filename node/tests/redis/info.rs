@@ -169,3 +169,18 @@ fn slowlog_matches_redis() {
     // On a busy machine, other requests may be slow enough to be logged too.
     assert!(ours.say("SLOWLOG LEN").number() >= Some(1));
 }
+
+#[test]
+fn error_codes_of_scripts_neither_fill_memory_nor_add_fields() {
+    let door = Door::open();
+    let mut client = door.client();
+    let odd_codes = ["A\r\nrole:slave".to_owned(), "L".repeat(1000)];
+    for code in odd_codes.into_iter().chain((0..200).map(|number| format!("CODE{number}"))) {
+        client.call(&["EVAL", "return redis.error_reply(ARGV[1] .. ' message')", "0", &code]);
+    }
+    let codes = info(&mut client, "errorstats");
+    assert!(codes.keys().all(|name| name.starts_with("errorstat_") && name.len() < 100), "{codes:?}");
+    assert_eq!(codes.len(), 128);
+    assert_eq!(codes["errorstat_CODE0"], "count=1");
+    assert_eq!(info(&mut client, "stats")["total_error_replies"], "202");
+}

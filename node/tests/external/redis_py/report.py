@@ -10,6 +10,7 @@ EXPECTED = {
     "an unsupported command": r"unknown command|unknown subcommand|Invalid command specified",
     "a setting that CONFIG SET cannot change": r"can't set immutable config|CONFIG SET - 'requirepass'",
     "READONLY, which a node accepts from any client": r"DID NOT RAISE RedisError",
+    "INFO, which is always UTF-8": r"KeyError: 'errorstat_\\\\xff",
     "a node without snapshots": r"has no snapshot location|\.lastsave",
 }
 

@@ -20,6 +20,17 @@ pub(crate) struct Calls {
     pub(crate) failed: u64,
 }
 
+/// Scripts choose their own error codes, so the number of codes and their length are limited.
+const ERROR_CODES_MAX: usize = 128;
+const ERROR_CODE_BYTES_MAX: usize = 64;
+/// The code that counts the errors whose own code is not kept.
+const OTHER_ERRORS: &str = "OTHER";
+
+/// Returns whether an error code can be a part of a field's name in `INFO`.
+fn is_field_name(code: &str) -> bool {
+    code.len() <= ERROR_CODE_BYTES_MAX && !code.contains(|c: char| c.is_control() || c == ':')
+}
+
 /// The number of latency buckets, which are powers of two of microseconds up to 16 s.
 const LATENCY_BUCKETS: usize = 25;
 
@@ -97,6 +108,8 @@ impl CommandStats {
     pub(crate) fn add_errors(&self, errors: &mut BTreeMap<String, u64>) {
         let mut all = self.errors.lock();
         while let Some((code, count)) = errors.pop_first() {
+            let has_room = all.len() < ERROR_CODES_MAX || all.contains_key(&code);
+            let code = if has_room && is_field_name(&code) { code } else { OTHER_ERRORS.to_owned() };
             *all.entry(code).or_default() += count;
         }
     }
