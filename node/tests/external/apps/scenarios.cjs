@@ -66,7 +66,8 @@ async function get(socketPath, path, headers) {
 
 const scenarios = {
   async "express-session"() {
-    const { RedisStore } = await import("connect-redis");
+    // This package exports nothing to `require`, and `import` ignores NODE_PATH.
+    const { RedisStore } = require(`${process.env.NODE_PATH}/connect-redis/dist/connect-redis.js`);
     const stores = await each(
       async (port) => new RedisStore({ client: await nodeRedis(port), prefix: `${RUN}:` }),
     );
