@@ -223,8 +223,10 @@ impl Ledger {
     }
 
     fn died_with_all_who_knew(&self, key: &[u8], write: &Entry, running: &[String]) -> bool {
+        // A key that starts afresh has the lowest epoch, so even a much older tombstone seems to include its writes.
+        let includes_write = |entry: &Entry| entry.newest() >= write.newest() && has_merged(entry, write);
         let remembers = |eviction: &Eviction| {
-            !eviction.is_alone && running.contains(&eviction.node) && has_merged(&eviction.entry, write)
+            !eviction.is_alone && running.contains(&eviction.node) && includes_write(&eviction.entry)
         };
         self.crashed_with(key) >= Some(Face::of(write).rank())
             && !self.evictions.of(key).iter().any(remembers)

@@ -207,6 +207,19 @@ fn a_crash_excuses_an_old_value_only_if_no_survivor_evicted_the_new_one() {
 }
 
 #[test]
+fn an_older_evicted_tombstone_does_not_preserve_a_write_through_a_crash() {
+    let mut ledger = evicted_after(&[&Entry::tombstone(stamp(5, 1, 1), None)]);
+    let one = set(None, b"a", stamp(7, 2, 1));
+    let two = set(Some(&one), b"b", stamp(8, 2, 2));
+    mint(&mut ledger, None, &one);
+    mint(&mut ledger, Some(&one), &two);
+    let running = ["small".to_owned()];
+    assert_breaks(ledger.check_at_rest(EVICTED, &one, &running), OUTLASTS);
+    ledger.crash("writer", &[(Bytes::from_static(EVICTED), two)].into(), Stamp::ZERO);
+    assert_eq!(ledger.check_at_rest(EVICTED, &one, &running), Ok(()));
+}
+
+#[test]
 fn an_evicted_set_returns_whole_or_starts_afresh() {
     let one = set(None, b"a", stamp(5, 1, 1));
     let two = set(Some(&one), b"b", stamp(7, 2, 1));
