@@ -23,6 +23,8 @@ mod valkey;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
+// Cargo would report it as unused, because only the instruction counts need it.
+use gungraun as _;
 use tokio::runtime::Runtime;
 
 /// Without a command, compares rumour with other installed servers under the same load, for each data type, cluster
