@@ -5,7 +5,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-use super::{Measure, Text, labelled};
+use super::{Measure, labelled};
 use crate::base::process::{self, ProcessorTime};
 use crate::cluster::gossip::MemberState;
 use crate::replica::report::status::{Coverage, Status};
@@ -77,7 +77,7 @@ pub(super) fn register(registry: &mut Registry, status: &Status, coverage: Optio
         "Keys that have expired on this node",
         ConstCounter::new(status.expiry.expired),
     );
-    let build = Family::<[(&str, Text); 2], Measure>::default();
+    let build = Family::<[(&str, String); 2], Measure>::default();
     let labels = [
         ("version", status.version.as_str().into()),
         ("commit", crate::base::version::COMMIT.unwrap_or_default().into()),

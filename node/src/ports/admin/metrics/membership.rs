@@ -5,7 +5,6 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use super::Text;
 use super::health::{gauge, gauges, seconds};
 use crate::cluster::gossip::MemberState;
 use crate::replica::report::status::{MembershipStatus, Status};
@@ -58,7 +57,7 @@ pub(super) fn register(registry: &mut Registry, status: &Status) {
     let missing = suspended.iter().flat_map(|suspended| &suspended.missing).map(|node| (node.as_str(), 1.0));
     gauges(registry, "suspension_missing", "node", "1 for each node that suspended slots wait for", missing);
     if let Some(blocker) = blocked {
-        let family = Family::<[(&str, Text); 2], Gauge>::default();
+        let family = Family::<[(&str, String); 2], Gauge>::default();
         for node in &blocker.nodes {
             family
                 .get_or_create(&[("reason", blocker.reason.as_str().into()), ("node", node.as_str().into())])

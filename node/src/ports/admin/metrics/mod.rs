@@ -16,7 +16,6 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use prometheus_client::encoding::text::encode;
-use prometheus_client::encoding::{EncodeLabelValue, LabelValueEncoder};
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
@@ -25,23 +24,6 @@ use prometheus_client::registry::{Registry, Unit};
 use crate::cluster::gossip::MemberState;
 use crate::replica::report::status::{Coverage, EvictionStatus, NamespaceStats, Status};
 use crate::replica::source::SourceStatus;
-
-/// An escaped label value. The library does not escape values, and a single quote character or newline would
-/// make all metrics unparsable.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Text(String);
-
-impl From<&str> for Text {
-    fn from(text: &str) -> Self {
-        Self(text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"))
-    }
-}
-
-impl EncodeLabelValue for Text {
-    fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> Result<(), std::fmt::Error> {
-        encoder.write_str(&self.0)
-    }
-}
 
 const STATES: [MemberState; 5] = [
     MemberState::Joining,
@@ -60,8 +42,8 @@ fn labelled<M: Default, N>(
     label: &'static str,
     record: fn(&M, N) -> N,
     values: impl IntoIterator<Item = (impl AsRef<str>, N)>,
-) -> Family<[(&'static str, Text); 1], M> {
-    let family = Family::<[(&'static str, Text); 1], M>::default();
+) -> Family<[(&'static str, String); 1], M> {
+    let family = Family::<[(&'static str, String); 1], M>::default();
     for (of, value) in values {
         record(&family.get_or_create(&[(label, of.as_ref().into())]), value);
     }
@@ -355,8 +337,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn label_values_are_escaped() {
-        assert_eq!(Text::from("a\"b\\\n").0, r#"a\"b\\\n"#);
+    fn label_values_are_escaped_once() {
+        let mut registry = Registry::default();
+        registry.register("level", "A level", labelled("name", Level::set, [("a\"b\\\n", 1)]));
+        let mut text = String::new();
+        encode(&mut text, &registry).unwrap();
+        assert!(text.contains(r#"level{name="a\"b\\\n"} 1"#), "{text}");
     }
 
     #[test]

@@ -17,7 +17,7 @@ struct Histograms<L>(Vec<(L, Durations)>);
 impl<L: EncodeLabelSet> EncodeMetric for Histograms<L> {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> std::fmt::Result {
         for (labels, durations) in &self.0 {
-            let bounds = BUCKET_BOUNDS_US.iter().map(|micros| *micros as f64 / 1e6).chain([f64::MAX]);
+            let bounds = BUCKET_BOUNDS_US.iter().map(|micros| *micros as f64 / 1e6).chain([f64::INFINITY]);
             let buckets: Vec<(f64, u64)> = bounds.zip(durations.buckets).collect();
             let sum = durations.sum_us as f64 / 1e6;
             encoder.encode_family(labels)?.encode_histogram::<NoLabelSet>(
@@ -53,4 +53,20 @@ pub(super) fn register(registry: &mut Registry, status: &Status) {
     registry.register("operations_failed", "Commands that returned an error, by cause", failed);
     let help = "Time from the arrival of a command to its reply";
     registry.register_with_unit("operation_duration", help, Unit::Seconds, Histograms(histograms));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Prometheus computes no quantile of a histogram without this bucket.
+    #[test]
+    fn last_bucket_is_infinite() {
+        let mut registry = Registry::default();
+        let histogram = ([("group", "read")], Durations::default());
+        registry.register("duration", "A duration", Histograms(vec![histogram]));
+        let mut text = String::new();
+        prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+        assert!(text.contains(r#"le="+Inf""#), "{text}");
+    }
 }
