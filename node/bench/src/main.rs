@@ -23,7 +23,7 @@ mod valkey;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
-// Cargo would report it as unused, because only the instruction counts need it.
+// Only the `instructions` benchmark needs gungraun. Without this import, Cargo warns that it is unused.
 use gungraun as _;
 use tokio::runtime::Runtime;
 

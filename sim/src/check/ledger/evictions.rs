@@ -223,7 +223,8 @@ impl Ledger {
     }
 
     fn died_with_all_who_knew(&self, key: &[u8], write: &Entry, running: &[String]) -> bool {
-        // A key that starts afresh has the lowest epoch, so even a much older tombstone seems to include its writes.
+        // `has_merged` ranks any tombstone above a collection that was created after the tombstone was gone.
+        // Comparing the stamps rules out an entry that is older than the write.
         let includes_write = |entry: &Entry| entry.newest() >= write.newest() && has_merged(entry, write);
         let remembers = |eviction: &Eviction| {
             !eviction.is_alone && running.contains(&eviction.node) && includes_write(&eviction.entry)

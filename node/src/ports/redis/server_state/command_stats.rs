@@ -23,7 +23,7 @@ pub(crate) struct Calls {
 /// Scripts choose their own error codes, so the number of codes and their length are limited.
 const ERROR_CODES_MAX: usize = 128;
 const ERROR_CODE_BYTES_MAX: usize = 64;
-/// The code that counts the errors whose own code is not kept.
+/// An error is counted under this code if the table is full, or if its own code is no valid field name.
 const OTHER_ERRORS: &str = "OTHER";
 
 /// Returns whether an error code can be a part of a field's name in `INFO`.
