@@ -9,9 +9,7 @@ use crate::base::consistency::Tally;
 use crate::base::execution_lock::{ExecutionGuard, ExecutionLock};
 use crate::cluster::slot::slot_of;
 use crate::engine::{Access, Engine};
-use crate::protocols::routing::{
-    HOLD_LIMIT, Job, JobId, JobResult, LaneGuard, Mandate, Primary, Receipt, TermGuard,
-};
+use crate::protocols::routing::{Job, JobId, JobResult, LaneGuard, Mandate, Primary, Receipt, TermGuard};
 use crate::replica::error::CacheError;
 
 impl Engine {
@@ -28,8 +26,8 @@ impl Engine {
     ) -> Result<Option<R>, CacheError> {
         let routing = self.routing();
         let slot = slot_of(keys[0]);
-        let deadline = Instant::now() + HOLD_LIMIT;
-        while Instant::now() < deadline {
+        let began = Instant::now();
+        while !routing.is_overdue(began) {
             self.check_serving()?;
             if let Some(reply) = here().await? {
                 return Ok(Some(reply));

@@ -87,8 +87,8 @@ impl Engine {
     pub(crate) async fn change_list(&self, operation: &ListOperation) -> ListResult {
         let _span = self.span(&operation.key, Access::Write);
         let keys = SmallVec::<&[u8], 2>::from_iter(operation.keys());
-        let deadline = Instant::now() + HOLD_LIMIT;
-        let here = || self.change_list_here(operation, deadline).boxed();
+        let began = Instant::now();
+        let here = || self.change_list_here(operation, began).boxed();
         let job = || {
             operation.check_wanted().ok()?;
             let Levels { read, write } = self.levels;
@@ -109,9 +109,9 @@ impl Engine {
     async fn change_list_here(
         &self,
         operation: &ListOperation,
-        deadline: Instant,
+        began: Instant,
     ) -> Result<Option<ListReply>, CacheError> {
-        while Instant::now() < deadline {
+        while !self.routing().is_overdue(began) {
             self.check_list_operation(operation)?;
             if let Some(visit) = self.visit_keys(operation).await {
                 return self.execute_as_primary(operation, None, visit).await.transpose();

@@ -47,7 +47,7 @@ impl Availability {
         self.failing_since = (!has_passed).then_some(self.failing_since.unwrap_or(began));
     }
 
-    /// Returns whether commands have begun to fail. Until then they are held, as in any handover or failover.
+    /// Returns whether commands have waited for longer than a handover or a failover should take.
     fn is_overdue(&self, now: Instant) -> bool {
         self.failing_since.is_some_and(|since| now >= since + HOLD_LIMIT)
     }

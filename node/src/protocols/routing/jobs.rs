@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use rumour_crdt::{Hlc, Stamp};
 use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::primaries::Choice;
 use super::receipts::{JobId, ReceiptQuery};
@@ -21,7 +21,7 @@ use crate::protocols::reads::is_transferring;
 use crate::replica::Version;
 use crate::replica::waiters::Ticket;
 
-/// How long a request waits for a primary.
+/// How long a request waits for a primary, unless a takeover has begun meanwhile.
 pub(crate) const HOLD_LIMIT: Duration = STALL_TIMEOUT;
 /// How long a job waits for its recipient's claim. After that, its sender chooses a primary again.
 pub(crate) const CLAIM_PATIENCE: Duration = QUICK_REPLY_TIMEOUT;
@@ -196,6 +196,22 @@ impl RoutingService {
     /// Waits until a primary may have changed, or for a moment.
     pub(crate) async fn await_change(&self) {
         let _ = timeout(RETRY_PAUSE, self.changed.notified()).await;
+    }
+
+    /// Returns whether a command that began to wait for a primary at `since` must fail.
+    pub(crate) fn is_overdue(&self, since: Instant) -> bool {
+        let waited = since.elapsed();
+        // Most commands have not waited, and need not take the lock.
+        waited >= HOLD_LIMIT && self.state.read().primaries.is_overdue(waited)
+    }
+
+    /// Waits until a command that begins to wait now is [overdue](Self::is_overdue).
+    pub(super) async fn await_overdue(&self) {
+        let since = Instant::now();
+        sleep(HOLD_LIMIT).await;
+        while !self.is_overdue(since) {
+            sleep(RETRY_PAUSE).await;
+        }
     }
 
     /// Waits a moment for this node to become a slot's primary. Returns `false` if a job for that slot should go

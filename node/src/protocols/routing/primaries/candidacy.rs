@@ -176,6 +176,9 @@ impl Primaries {
             // Their writes do not reach this node by replication.
             distant.values().for_each(|(_, candidate)| self.fall_behind(&candidate.holds));
         }
+        if self.distant.keys().any(|node| !distant.contains_key(node) && !self.members.contains_key(node)) {
+            self.candidate_lost_ms = Some(self.now_ms);
+        }
         std::mem::replace(&mut self.distant, distant) != self.distant
     }
 

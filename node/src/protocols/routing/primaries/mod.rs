@@ -15,6 +15,7 @@ mod appointment;
 mod candidacy;
 mod choice;
 mod grants;
+mod holding;
 mod moving;
 mod round_trips;
 mod syncing;
@@ -115,6 +116,8 @@ pub(super) struct Primaries {
     appointment: Appointment,
     /// The candidates that are not connected, each with a member that reaches it.
     distant: BTreeMap<NodeId, (NodeId, Distant)>,
+    /// When a connected or a distant candidate last became unreachable.
+    candidate_lost_ms: Option<u64>,
     /// The incarnations that do not ask for `Partition::Majority`.
     continuing: BTreeMap<NodeId, u64>,
     needs_majority: bool,
@@ -183,6 +186,7 @@ impl Primaries {
             slow: BTreeSet::new(),
             appointment: Appointment::default(),
             distant: BTreeMap::new(),
+            candidate_lost_ms: None,
             continuing: BTreeMap::new(),
             needs_majority: partition == Partition::Majority,
             servable: SlotSet::none(),
@@ -276,6 +280,9 @@ impl Primaries {
         for (node, Member { connection: (incarnation, _), candidacy, .. }) in gone {
             self.absent.insert(node, Absent { incarnation, members, writes_before: writes });
             candidacy.iter().for_each(|theirs| self.fall_behind(&theirs.holds));
+            if !is_lite(incarnation) {
+                self.candidate_lost_ms = Some(self.now_ms);
+            }
         }
         let configuration = self.owners.as_deref().map(Owners::configuration);
         self.absent.retain(|node, absent| {

@@ -11,13 +11,13 @@ use std::sync::Arc;
 use rumour_crdt::Hlc;
 use rumour_transport::{NodeId, PeerInfo, RequestRefused, codec};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use self::lanes::Lanes;
 pub(crate) use self::lanes::{JobId, LaneGuard};
 use self::table::{PassedReceipts, ReceiptTable, Takeover};
 pub(crate) use self::table::{Receipt, ReceiptQuery};
-use super::{CLAIM_PATIENCE, HOLD_LIMIT, Job, JobKind, JobResult, Primary, RoutingService};
+use super::{CLAIM_PATIENCE, Job, JobKind, JobResult, Primary, RoutingService};
 use crate::base::lock_order::Mutex;
 use crate::base::timeouts::SILENCE_LIMIT;
 use crate::cluster::slot_set::SlotSet;
@@ -107,7 +107,11 @@ impl RoutingService {
                 self.await_change().await;
             }
         };
-        timeout(HOLD_LIMIT, ask).await.ok().flatten().filter(|receipt| receipt.first <= index)
+        tokio::select! {
+            biased;
+            receipt = ask => receipt.filter(|receipt| receipt.first <= index),
+            () = self.await_overdue() => None,
+        }
     }
 
     /// Executes a query if this node is the primary of `slot`. The result has the encoded receipt, or no bytes.

@@ -28,7 +28,7 @@ use crate::ports::redis::protocol::{Args, CommandError, OwnedArgs, Parser, Proto
 use crate::ports::redis::server_state::RedisStats;
 use crate::ports::redis::session::ForwardedTracking;
 use crate::protocols::forwarding::UNDECLARED_SLOT;
-use crate::protocols::routing::{Capability, HOLD_LIMIT, Job, JobResult, Mandate, Primary, TermGuard};
+use crate::protocols::routing::{Capability, Job, JobResult, Mandate, Primary, TermGuard};
 use crate::replica::error::CacheError;
 
 /// The maximum number of requests that are routed together.
@@ -278,8 +278,8 @@ impl Pipeline {
         let routing = self.executor.session.engine.routing().clone();
         self.has_fetched_scripts = false;
         let Some(first) = self.routing.held.pop_front() else { return };
-        let is_overdue = self.routing.held_since.get_or_insert_with(Instant::now).elapsed() >= HOLD_LIMIT
-            || routing.is_cut_off();
+        let held_since = *self.routing.held_since.get_or_insert_with(Instant::now);
+        let is_overdue = routing.is_overdue(held_since) || routing.is_cut_off();
         if COMMANDS.named(first.args()).is_some_and(|command| self.executor.sends_away(command)) {
             return;
         }

@@ -1,5 +1,6 @@
 mod appointments;
 mod handovers;
+mod holding;
 mod undrained;
 
 use std::time::Duration;
