@@ -40,7 +40,7 @@ use crate::replica::error::CacheError;
 ///
 /// # Errors
 /// All methods fail with [`CacheError::WrongValueType`] on a key of another type. A change fails with
-/// [`CacheError::NoPrimary`] after 10 s without a primary. A change that fails has had no effect, except after
+/// [`CacheError::NoPrimary`] after 10 to 20 s without a primary. A change that fails has had no effect, except after
 /// [`CacheError::PrimaryLost`] and [`CacheError::Unconfirmed`]. A pop may then have lost its element.
 ///
 /// # Cancellation

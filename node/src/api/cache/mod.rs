@@ -158,7 +158,7 @@ impl Cache {
     /// primary executes increments under `Decisions`, and all reads and writes under `All`. Conditional writes
     /// follow the route with every handle. Loads, and plain values with a source, are not routed.
     ///
-    /// A routed call fails with [`CacheError::NoPrimary`] after 10 s without a primary.
+    /// A routed call fails with [`CacheError::NoPrimary`] after 10 to 20 s without a primary.
     ///
     /// ```
     /// # async fn example(cache: rumour::Cache) -> Result<(), rumour::CacheError> {

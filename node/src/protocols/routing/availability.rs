@@ -46,17 +46,14 @@ impl Availability {
     fn handle_check(&mut self, has_passed: bool, began: Instant) {
         self.failing_since = (!has_passed).then_some(self.failing_since.unwrap_or(began));
     }
-
-    /// Returns whether commands have waited for longer than a handover or a failover should take.
-    fn is_overdue(&self, now: Instant) -> bool {
-        self.failing_since.is_some_and(|since| now >= since + HOLD_LIMIT)
-    }
 }
 
 impl RoutingService {
     /// If this node cannot answer routed commands, returns the members that may be the cause. There is at least one.
     pub(crate) fn outage(&self) -> Option<Vec<NodeId>> {
-        let is_overdue = self.availability.lock().is_overdue(Instant::now());
+        let failing_since = self.availability.lock().failing_since;
+        // Until commands begin to fail, they are held as in any handover or failover.
+        let is_overdue = failing_since.is_some_and(|since| self.is_overdue(since));
         (is_overdue || self.is_cut_off()).then(|| self.suspects())
     }
 
@@ -143,15 +140,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn outage_begins_when_held_commands_fail_and_ends_with_one_check() {
+    fn failure_dates_from_the_first_failed_check_and_ends_with_one_that_passes() {
         let mut availability = Availability::default();
         let began = Instant::now();
         availability.handle_check(false, began);
         availability.handle_check(false, began + CHECK_PAUSE);
-        assert!(!availability.is_overdue(began + HOLD_LIMIT / 2));
-        assert!(availability.is_overdue(began + HOLD_LIMIT));
+        assert_eq!(availability.failing_since, Some(began));
 
         availability.handle_check(true, began + HOLD_LIMIT);
-        assert!(!availability.is_overdue(began + 3 * HOLD_LIMIT));
+        assert_eq!(availability.failing_since, None);
     }
 }

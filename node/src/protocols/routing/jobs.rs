@@ -21,7 +21,7 @@ use crate::protocols::reads::is_transferring;
 use crate::replica::Version;
 use crate::replica::waiters::Ticket;
 
-/// How long a request waits for a primary, unless a takeover has begun meanwhile.
+/// How long a request waits for a primary. The loss of a member can [extend](RoutingService::is_overdue) the wait.
 pub(crate) const HOLD_LIMIT: Duration = STALL_TIMEOUT;
 /// How long a job waits for its recipient's claim. After that, its sender chooses a primary again.
 pub(crate) const CLAIM_PATIENCE: Duration = QUICK_REPLY_TIMEOUT;

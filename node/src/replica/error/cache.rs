@@ -243,7 +243,7 @@ pub enum CacheError {
     },
     /// No node became the primary of a [list](crate::List) or of a [routed](crate::Cache::routed) key in time.
     /// Nothing was changed.
-    #[error("the key has had no primary for 10 s; nothing was changed, so try again")]
+    #[error("the key has had no primary for 10 s or more; nothing was changed, so try again")]
     NoPrimary,
     /// The primary of a [list](crate::List) did not reply. The change may have been made, so repeating it can
     /// push an element twice, and a popped element may be lost.

@@ -1,7 +1,7 @@
 //! Decides for how long a command waits for a primary.
 //!
-//! A takeover fits into [`HOLD_LIMIT`] once the members agree on who is absent. After a partition they notice the absent
-//! nodes one after another, and each loss starts the takeover again.
+//! A takeover fits into [`HOLD_LIMIT`] once the members agree on who is absent. After a partition they notice the
+//! absent nodes one after another, and each loss starts the takeover again.
 
 use std::time::Duration;
 

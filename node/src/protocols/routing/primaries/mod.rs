@@ -116,7 +116,7 @@ pub(super) struct Primaries {
     appointment: Appointment,
     /// The candidates that are not connected, each with a member that reaches it.
     distant: BTreeMap<NodeId, (NodeId, Distant)>,
-    /// When a connected or a distant candidate last became unreachable.
+    /// When a member with data, or a distant candidate, last became unreachable.
     candidate_lost_ms: Option<u64>,
     /// The incarnations that do not ask for `Partition::Majority`.
     continuing: BTreeMap<NodeId, u64>,

@@ -19,8 +19,8 @@ const RECONNECTION_MS: u64 = 1_500;
 pub(super) const CATCH_UP_PATIENCE_MS: u64 = 5_000;
 /// Like `CATCH_UP_PATIENCE_MS`, in a cache that evicts. Its sessions are slow, and may miss any key anyway.
 const CATCH_UP_PATIENCE_EVICTING_MS: u64 = 1_000;
-/// The longest time from the start of a claim to the end of its catch-up's patience. Commands wait only 10 s, and the
-/// second claim can take 3 s.
+/// The longest time from the start of a claim to the end of its catch-up's patience. Commands wait only 10 s after the
+/// loss of a member, and the second claim can take 3 s.
 pub(super) const CATCH_UP_LIMIT_MS: u64 = 6_500;
 
 /// A sync session that is due. Only a session that starts after this was issued counts.
