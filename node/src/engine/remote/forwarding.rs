@@ -16,6 +16,7 @@ use crate::protocols::forwarding::{
     UNDECLARED_SLOT, Work,
 };
 use crate::protocols::reads::Wanted;
+use crate::protocols::routing::Hold;
 
 /// The result of a forwarded call.
 pub(crate) enum Forwarded {
@@ -152,7 +153,12 @@ impl Engine {
     }
 
     /// Enters the gate for a routed job, and waits until its primary has the earlier writes of this node's clients.
-    pub(crate) async fn enter_primary(&self, primary: &Peer, mut slots: Vec<u16>) -> SlotVisit {
+    pub(crate) async fn enter_primary(
+        &self,
+        primary: &Peer,
+        mut slots: Vec<u16>,
+        hold: &mut Hold,
+    ) -> SlotVisit {
         let forwarding = self.forwarding();
         if forwarding.gate.activate() {
             // The running commands have not entered the gate.
@@ -163,7 +169,7 @@ impl Engine {
         let was_lagging = self.routing().is_lagging(primary);
         self.routing().barrier().await;
         if was_lagging || self.routing().is_lagging(primary) {
-            Box::pin(self.routing().await_lagging(primary)).await;
+            Box::pin(self.routing().await_lagging_primary(primary, hold)).await;
         }
         if !self.serves_all() {
             forwarding.await_updates_at_primary(primary, &visit).await;

@@ -3,13 +3,14 @@
 
 use bytes::Bytes;
 use rumour_transport::Peer;
-use tokio::time::Instant;
 
 use crate::base::consistency::Tally;
 use crate::base::execution_lock::{ExecutionGuard, ExecutionLock};
 use crate::cluster::slot::slot_of;
 use crate::engine::{Access, Engine};
-use crate::protocols::routing::{Job, JobId, JobResult, LaneGuard, Mandate, Primary, Receipt, TermGuard};
+use crate::protocols::routing::{
+    Hold, Job, JobId, JobResult, LaneGuard, Mandate, Primary, Receipt, TermGuard,
+};
 use crate::replica::error::CacheError;
 
 impl Engine {
@@ -26,8 +27,8 @@ impl Engine {
     ) -> Result<Option<R>, CacheError> {
         let routing = self.routing();
         let slot = slot_of(keys[0]);
-        let began = Instant::now();
-        while !routing.is_overdue(began) {
+        let mut hold = Hold::begin();
+        while !routing.is_overdue(hold.since) {
             self.check_serving()?;
             if let Some(reply) = here().await? {
                 return Ok(Some(reply));
@@ -36,7 +37,7 @@ impl Engine {
                 Primary::Here(_) => continue,
                 Primary::Other(primary) => {
                     let slots = keys.iter().copied().map(slot_of).collect();
-                    let visit = Box::pin(self.enter_primary(&primary, slots)).await;
+                    let visit = Box::pin(self.enter_primary(&primary, slots, &mut hold)).await;
                     let Some(job) = job() else { return Ok(None) };
                     if let Some(reply) = self.route_to(&primary, keys, access, Job { slot, ..job }).await? {
                         if access == Access::Write {

@@ -22,7 +22,7 @@ use crate::protocols::peers::{PeerError, unavailable};
 /// The interval at which the surroundings are read, and a failed round is repeated.
 pub(super) const TICK: Duration = Duration::from_millis(100);
 /// How long a member delays its answer for a handover. It is below the limit for silence.
-const HANDOVER_LIMIT: Duration = Duration::from_secs(2);
+pub(super) const HANDOVER_LIMIT: Duration = Duration::from_secs(2);
 /// Extra time beyond `HANDOVER_LIMIT`, so that the writes of a command that ends late still reach the claimant.
 const DRAIN_RESERVE: Duration = Duration::from_millis(400);
 const _: () = assert!(HANDOVER_LIMIT.as_millis() + DRAIN_RESERVE.as_millis() < SILENCE_LIMIT.as_millis());
@@ -37,7 +37,7 @@ pub(crate) struct Announcement {
     pub(super) candidacy: PrimaryCandidacy,
 }
 
-fn connection_of(peer: &Peer) -> Connection {
+pub(super) fn connection_of(peer: &Peer) -> Connection {
     (peer.info().incarnation, peer.since())
 }
 
@@ -293,7 +293,9 @@ impl RoutingService {
         // A batch of commands gives up its term before it appends its records.
         let _ = timeout_at(deadline, self.peers.replica.await_logged()).await;
         let Some(tracker) = self.peers.replica.fanout.track_queued(claimant.node()) else { return true };
-        timeout_at(deadline, tracker.held_by(claimant.info().incarnation)).await.is_ok()
+        let lag = self.peers.replica.fanout.lag_of(claimant.node(), Instant::now()).unwrap_or_default();
+        let awaits_log = self.state.read().primaries.awaits_log(lag);
+        awaits_log && timeout_at(deadline, tracker.held_by(claimant.info().incarnation)).await.is_ok()
     }
 
     pub(super) async fn answer_announcement(

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use rumour_crdt::{Hlc, Stamp};
 use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::primaries::Choice;
 use super::receipts::{JobId, ReceiptQuery};
@@ -32,7 +32,7 @@ pub(super) const REPLICATION_LIMIT: Duration = SYNC_STALL_TIMEOUT.saturating_mul
 const FETCH_LIMIT: Duration = STALL_TIMEOUT.saturating_mul(2);
 pub(super) const JOBS_LIMIT: usize = 256;
 /// The longest pause between two attempts to find a primary.
-const RETRY_PAUSE: Duration = Duration::from_millis(20);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// Where the commands of a slot are executed.
 pub(crate) enum Primary {
@@ -196,22 +196,6 @@ impl RoutingService {
     /// Waits until a primary may have changed, or for a moment.
     pub(crate) async fn await_change(&self) {
         let _ = timeout(RETRY_PAUSE, self.changed.notified()).await;
-    }
-
-    /// Returns whether a command that began to wait for a primary at `since` must fail.
-    pub(crate) fn is_overdue(&self, since: Instant) -> bool {
-        let waited = since.elapsed();
-        // Most commands have not waited, and need not take the lock.
-        waited >= HOLD_LIMIT && self.state.read().primaries.is_overdue(waited)
-    }
-
-    /// Waits until a command that begins to wait now is [overdue](Self::is_overdue).
-    pub(super) async fn await_overdue(&self) {
-        let since = Instant::now();
-        sleep(HOLD_LIMIT).await;
-        while !self.is_overdue(since) {
-            sleep(RETRY_PAUSE).await;
-        }
     }
 
     /// Waits a moment for this node to become a slot's primary. Returns `false` if a job for that slot should go

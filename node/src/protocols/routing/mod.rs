@@ -9,6 +9,7 @@ mod capability;
 mod compressed;
 mod election;
 mod failover;
+mod hold;
 mod holders;
 mod jobs;
 mod lag;
@@ -37,6 +38,7 @@ pub(crate) use compressed::CompressedAnnouncement;
 #[cfg(fuzzing)]
 pub(crate) use election::Announcement;
 pub(crate) use failover::PrimaryView;
+pub(crate) use hold::Hold;
 pub(crate) use holders::AwaitHolders;
 pub(crate) use jobs::{
     CLAIM_PATIENCE, HOLD_LIMIT, Job, JobKind, JobResult, Primary, RoutedReply, RoutedRequest,

@@ -121,6 +121,7 @@ impl Primaries {
         let had_majority = member.own_side.members as usize > self.voters.members.len() / 2;
         let has_new_offers = known.is_none_or(|known| known.offers != theirs.offers);
         let is_news = has_new_offers || known.is_some_and(|known| known.holds != theirs.holds);
+        let lost = known.map_or_default(|known| &known.connected - &theirs.connected);
         if theirs.holds.is_empty() {
             self.grant.handle_release(on.0, theirs.sequence);
         }
@@ -142,10 +143,17 @@ impl Primaries {
         if has_returned && !has_stayed {
             self.withdraw_to_sync();
         }
-        self.has_news |= is_news && self.is_missed(from);
+        self.has_news |= is_news && self.is_missed(from) || self.suspects_partition(&lost);
         let has_new_distant = self.update_distant();
         let has_new_appointment = self.adopt(appointment);
         self.decide(has_new_offers || has_new_distant || has_new_setting || has_new_appointment);
+    }
+
+    /// Returns whether a member has `lost` a node that still seems connected here. A round then finds all silent nodes
+    /// at once, instead of after this one. A majority does not wait for them anyway.
+    fn suspects_partition(&self, lost: &BTreeSet<NodeId>) -> bool {
+        let seems_connected = |node| self.members.get(node).is_some_and(|member| !member.is_lite());
+        self.is_needed && !self.needs_majority && lost.iter().any(seems_connected)
     }
 
     /// Returns whether this node reports a candidate to a member that cannot reach it.

@@ -136,6 +136,8 @@ pub(super) struct Primaries {
     reclaimed: SlotSet,
     reclaimed_at_ms: u64,
     releasing: SlotSet,
+    /// When this node last lost a slot that it led.
+    gave_up_ms: Option<u64>,
     /// The slots that this node must not lead before it has caught up.
     behind: SlotSet,
     /// The running catch-ups. No slot is in two of them.
@@ -200,6 +202,7 @@ impl Primaries {
             reclaimed: SlotSet::none(),
             reclaimed_at_ms: 0,
             releasing: SlotSet::none(),
+            gave_up_ms: None,
             behind: SlotSet::none(),
             catch_ups: Vec::new(),
             idle_since_catch_up: SlotSet::none(),
@@ -338,6 +341,9 @@ impl Primaries {
             let first = self.first_slots();
             if self.is_needed {
                 self.releasing = &self.releasing | &without(self.first.clone(), &first);
+            }
+            if !without(&self.leads | &self.reclaimed, &first).is_empty() {
+                self.gave_up_ms = Some(self.now_ms);
             }
             self.leads = &self.leads & &first;
             self.reclaimed = &self.reclaimed & &first;

@@ -2,12 +2,14 @@
 //! primary that could not hand them over.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use rumour_transport::NodeId;
 
 use super::{Primaries, without};
 use crate::cluster::configuration::Voters;
 use crate::cluster::slot_set::SlotSet;
+use crate::protocols::routing::election::HANDOVER_LIMIT;
 
 /// How long a node that has to sync leaves slots without any candidate.
 const SYNC_PATIENCE_MS: u64 = 3_000;
@@ -131,6 +133,14 @@ impl Primaries {
             self.behind = &self.behind | &without(slots.clone(), &self.leads);
             self.catch_ups.retain(|catch_up| (&catch_up.slots & slots).is_empty());
         }
+    }
+
+    /// Returns whether the answer to a claim waits for this node's log, whose oldest write has the age `lag`. A log that
+    /// is far behind would only delay the takeover, unless it may have this node's last writes as a primary.
+    pub(crate) fn awaits_log(&self, lag: Duration) -> bool {
+        // The lag is sampled, so the oldest write may be a little older.
+        let is_in_log = |at_ms: u64| Duration::from_millis(self.now_ms - at_ms) <= lag + HANDOVER_LIMIT;
+        self.needs_majority || lag <= HANDOVER_LIMIT || self.gave_up_ms.is_some_and(is_in_log)
     }
 
     /// Requires a catch-up for the slots that a claim has `won` if a member could not deliver its writes. The member

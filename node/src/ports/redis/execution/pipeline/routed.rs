@@ -28,7 +28,7 @@ use crate::ports::redis::protocol::{Args, CommandError, OwnedArgs, Parser, Proto
 use crate::ports::redis::server_state::RedisStats;
 use crate::ports::redis::session::ForwardedTracking;
 use crate::protocols::forwarding::UNDECLARED_SLOT;
-use crate::protocols::routing::{Capability, Job, JobResult, Mandate, Primary, TermGuard};
+use crate::protocols::routing::{Capability, Hold, Job, JobResult, Mandate, Primary, TermGuard};
 use crate::replica::error::CacheError;
 
 /// The maximum number of requests that are routed together.
@@ -39,8 +39,8 @@ const HELD_LIMIT: usize = 1024;
 pub(super) struct Routing {
     /// The requests that were read but not executed, oldest first. Their keys have the database's prefix.
     pub(super) held: VecDeque<OwnedArgs>,
-    /// Since when the oldest request has waited for a primary.
-    held_since: Option<Instant>,
+    /// The oldest request's wait for a primary.
+    hold: Option<Hold>,
     /// If another node routed the requests, the slot that this node must lead to execute them.
     pub(super) routed_for: Option<u16>,
     /// If those requests may write, their next receipt. Each batch is then one unit.
@@ -63,7 +63,7 @@ pub(super) struct Routing {
 impl Routing {
     pub(super) fn drop_held(&mut self) {
         self.held.clear();
-        self.held_since = None;
+        self.hold = None;
     }
 
     /// Forgets the mandate at the end of a batch, unless its replies must be confirmed.
@@ -120,7 +120,7 @@ impl Pipeline {
         let writes = command.may_write() || command.is(Control::Exec);
         self.routing.has_written |= writes;
         self.routing.needs_barrier |= writes;
-        self.routing.held_since = None;
+        self.routing.hold = None;
         self.executor.session.is_routed = true;
         true
     }
@@ -278,7 +278,7 @@ impl Pipeline {
         let routing = self.executor.session.engine.routing().clone();
         self.has_fetched_scripts = false;
         let Some(first) = self.routing.held.pop_front() else { return };
-        let held_since = *self.routing.held_since.get_or_insert_with(Instant::now);
+        let held_since = self.routing.hold.get_or_insert_with(Hold::begin).since;
         let is_overdue = routing.is_overdue(held_since) || routing.is_cut_off();
         if COMMANDS.named(first.args()).is_some_and(|command| self.executor.sends_away(command)) {
             return;
@@ -288,7 +288,8 @@ impl Pipeline {
             self.executor.session.engine.check_serving().err().filter(|it| *it == CacheError::Closed);
         let refused = self.executor.admit(first.args()).err().or(is_stopping.map(CommandError::from));
         if let Some(error) = refused.or(is_overdue.then_some(CommandError::NoPrimary)) {
-            self.routing.held_since.take_if(|_| self.routing.held.is_empty());
+            let hold = self.routing.hold.as_ref().map(Hold::for_next);
+            self.routing.hold = if self.routing.held.is_empty() { None } else { hold };
             return self.refuse(first.args(), error, output);
         }
         let slot = self.slot_of(first.args());
@@ -302,7 +303,7 @@ impl Pipeline {
         if !has_progressed {
             self.note_handover(slot);
             routing.await_change().await;
-            let waited = self.routing.held_since.map_or(Duration::ZERO, |since| since.elapsed());
+            let waited = self.routing.hold.as_ref().map_or(Duration::ZERO, |hold| hold.since.elapsed());
             self.yield_to_turns(command, waited).await;
             self.time_out_held_attempt(output);
         }
@@ -318,7 +319,8 @@ impl Pipeline {
     ) -> bool {
         let (mut job, count, only_reads) = self.job(primary, slot);
         let slots = self.held_slots(count);
-        let visit = self.executor.session.engine.enter_primary(primary, slots).await;
+        let hold = self.routing.hold.get_or_insert_with(Hold::begin);
+        let visit = self.executor.session.engine.enter_primary(primary, slots, hold).await;
         self.close_if_paused();
         self.close_if_abandoned(is_gone);
         if self.executor.session.closing || !primary.is_open() {
@@ -387,7 +389,7 @@ impl Pipeline {
                 self.judge_attempt(output, start);
                 self.note_unconfirmed(None, start..output.len());
             }
-            self.routing.held_since = None;
+            self.routing.hold = None;
         }
         replies.slice_ref(rest)
     }

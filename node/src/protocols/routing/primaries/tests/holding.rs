@@ -40,3 +40,17 @@ fn loss_does_not_extend_the_wait_for_a_majority() {
     net.run(500);
     assert!(net.nodes[1].is_overdue(HOLD_LIMIT));
 }
+
+#[test]
+fn loss_that_a_member_reports_starts_a_round() {
+    let mut net = Net::three(Partition::Continue);
+    net.cut(0, 1);
+    net.refresh(1);
+    assert_eq!(net.nodes[2].poll_round(), None);
+
+    net.announce(1, 2);
+    assert_eq!(net.nodes[2].poll_round(), Some(false));
+
+    net.announce(1, 2);
+    assert_eq!(net.nodes[2].poll_round(), None, "each loss starts only one round");
+}

@@ -108,3 +108,19 @@ fn session_counts_only_for_the_slots_that_were_won_before_it() {
     net.syncs_stall = false;
     assert_n1_leads_after_one_catch_up(&mut net);
 }
+
+#[test]
+fn claim_waits_for_a_log_that_is_far_behind_only_at_the_former_primary() {
+    let far_behind = Duration::from_secs(10);
+    let mut net = Net::three(Partition::Continue);
+    net.resigned.insert(0);
+    net.run(1_000);
+    assert!(net.nodes[0].awaits_log(far_behind));
+    assert!(!net.nodes[2].awaits_log(far_behind));
+    assert!(net.nodes[2].awaits_log(Duration::from_secs(1)));
+
+    net.run(20_000);
+
+    assert!(!net.nodes[0].awaits_log(far_behind), "its writes as the primary have been delivered");
+    assert!(Net::three(Partition::Majority).nodes[2].awaits_log(far_behind));
+}
