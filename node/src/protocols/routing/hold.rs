@@ -11,18 +11,13 @@ use super::{HOLD_LIMIT, RoutingService};
 #[derive(Debug)]
 pub(crate) struct Hold {
     pub(crate) since: Instant,
-    /// The primary that lags, and has had its time to receive the client's earlier writes.
-    awaited: Option<Connection>,
+    /// The lagging primary that the command has waited for, and the number of this node's latest write at that time.
+    awaited: Option<(Connection, u64)>,
 }
 
 impl Hold {
     pub(crate) fn begin() -> Self {
         Self { since: Instant::now(), awaited: None }
-    }
-
-    /// Returns the hold of the client's next command, which has waited as long as this one.
-    pub(crate) fn for_next(&self) -> Self {
-        Self { since: self.since, awaited: None }
     }
 }
 
@@ -43,12 +38,13 @@ impl RoutingService {
         }
     }
 
-    /// Like [`await_lagging`](Self::await_lagging), once for each command. A successor declines jobs until it leads.
+    /// Like [`await_lagging`](Self::await_lagging), unless an earlier attempt has waited for the same writes. A successor
+    /// declines jobs until it leads.
     pub(crate) async fn await_lagging_primary(&self, primary: &Peer, hold: &mut Hold) {
-        let connection = Some(connection_of(primary));
-        if hold.awaited != connection {
+        let due = Some((connection_of(primary), self.peers.replica.clock.minted()));
+        if hold.awaited != due {
             self.await_lagging(primary).await;
-            hold.awaited = connection;
+            hold.awaited = due;
         }
     }
 }

@@ -149,8 +149,8 @@ impl Primaries {
         self.decide(has_new_offers || has_new_distant || has_new_setting || has_new_appointment);
     }
 
-    /// Returns whether a member has `lost` a node that still seems connected here. A round then finds all silent nodes
-    /// at once, instead of after this one. A majority does not wait for them anyway.
+    /// Returns whether a member has `lost` a node that still seems connected here. Other nodes may be cut off
+    /// too, and a round finds them all at once. Under the majority rule, the election does not wait for silent nodes.
     fn suspects_partition(&self, lost: &BTreeSet<NodeId>) -> bool {
         let seems_connected = |node| self.members.get(node).is_some_and(|member| !member.is_lite());
         self.is_needed && !self.needs_majority && lost.iter().any(seems_connected)

@@ -14,9 +14,13 @@ const HOLD_LIMIT_MAX: Duration = HOLD_LIMIT.saturating_mul(2);
 impl Primaries {
     /// Returns whether a command that has waited this long for a primary must fail.
     pub(crate) fn is_overdue(&self, waited: Duration) -> bool {
+        waited >= if self.is_failing_over() { HOLD_LIMIT_MAX } else { HOLD_LIMIT }
+    }
+
+    /// Returns whether a takeover that waits for all members may be under way, because a candidate was lost. Under the
+    /// majority rule, a takeover does not wait for silent or slow members.
+    pub(super) fn is_failing_over(&self) -> bool {
         let is_recent = |lost_ms: u64| Duration::from_millis(self.now_ms - lost_ms) < HOLD_LIMIT;
-        // A majority does not wait for the silent members, so their loss does not delay it.
-        let is_taking_over = !self.needs_majority && self.candidate_lost_ms.is_some_and(is_recent);
-        waited >= if is_taking_over { HOLD_LIMIT_MAX } else { HOLD_LIMIT }
+        !self.needs_majority && self.candidate_lost_ms.is_some_and(is_recent)
     }
 }

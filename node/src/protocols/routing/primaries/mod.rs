@@ -116,7 +116,7 @@ pub(super) struct Primaries {
     appointment: Appointment,
     /// The candidates that are not connected, each with a member that reaches it.
     distant: BTreeMap<NodeId, (NodeId, Distant)>,
-    /// When a member with data, or a distant candidate, last became unreachable.
+    /// When a connected or a distant candidate last became unreachable.
     candidate_lost_ms: Option<u64>,
     /// The incarnations that do not ask for `Partition::Majority`.
     continuing: BTreeMap<NodeId, u64>,
@@ -136,7 +136,7 @@ pub(super) struct Primaries {
     reclaimed: SlotSet,
     reclaimed_at_ms: u64,
     releasing: SlotSet,
-    /// When this node last lost a slot that it led.
+    /// When this node last lost a slot that it may have led.
     gave_up_ms: Option<u64>,
     /// The slots that this node must not lead before it has caught up.
     behind: SlotSet,
@@ -283,7 +283,8 @@ impl Primaries {
         for (node, Member { connection: (incarnation, _), candidacy, .. }) in gone {
             self.absent.insert(node, Absent { incarnation, members, writes_before: writes });
             candidacy.iter().for_each(|theirs| self.fall_behind(&theirs.holds));
-            if !is_lite(incarnation) {
+            // A member that has handed its slots over is no candidate.
+            if candidacy.is_some_and(|theirs| !theirs.offers.is_empty() || !theirs.holds.is_empty()) {
                 self.candidate_lost_ms = Some(self.now_ms);
             }
         }
@@ -330,6 +331,7 @@ impl Primaries {
         let has_new_mode = std::mem::replace(&mut self.needs_majority, needs_majority) != needs_majority;
         if has_new_mode && !needs_majority {
             self.tenure.release(self.sequence, true);
+            self.gave_up_ms = Some(self.now_ms);
             // Without the lease, only a claim from every member excludes a second primary.
             self.leads = SlotSet::none();
             self.claiming = SlotSet::none();

@@ -135,12 +135,13 @@ impl Primaries {
         }
     }
 
-    /// Returns whether the answer to a claim waits for this node's log, whose oldest write has the age `lag`. A log that
-    /// is far behind would only delay the takeover, unless it may have this node's last writes as a primary.
+    /// Returns whether the answer to a claim waits for this node's log, whose oldest write has the age `lag`. After a
+    /// failure the claimant catches up anyway, so a log that is far behind would only delay it. The exception is a log
+    /// that may contain writes which this node executed as a primary.
     pub(crate) fn awaits_log(&self, lag: Duration) -> bool {
         // The lag is sampled, so the oldest write may be a little older.
         let is_in_log = |at_ms: u64| Duration::from_millis(self.now_ms - at_ms) <= lag + HANDOVER_LIMIT;
-        self.needs_majority || lag <= HANDOVER_LIMIT || self.gave_up_ms.is_some_and(is_in_log)
+        !self.is_failing_over() || lag <= HANDOVER_LIMIT || self.gave_up_ms.is_some_and(is_in_log)
     }
 
     /// Requires a catch-up for the slots that a claim has `won` if a member could not deliver its writes. The member

@@ -288,8 +288,7 @@ impl Pipeline {
             self.executor.session.engine.check_serving().err().filter(|it| *it == CacheError::Closed);
         let refused = self.executor.admit(first.args()).err().or(is_stopping.map(CommandError::from));
         if let Some(error) = refused.or(is_overdue.then_some(CommandError::NoPrimary)) {
-            let hold = self.routing.hold.as_ref().map(Hold::for_next);
-            self.routing.hold = if self.routing.held.is_empty() { None } else { hold };
+            self.routing.hold.take_if(|_| self.routing.held.is_empty());
             return self.refuse(first.args(), error, output);
         }
         let slot = self.slot_of(first.args());

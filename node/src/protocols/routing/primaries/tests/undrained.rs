@@ -109,18 +109,38 @@ fn session_counts_only_for_the_slots_that_were_won_before_it() {
     assert_n1_leads_after_one_catch_up(&mut net);
 }
 
+const FAR_BEHIND: Duration = Duration::from_secs(10);
+
 #[test]
-fn claim_waits_for_a_log_that_is_far_behind_only_at_the_former_primary() {
-    let far_behind = Duration::from_secs(10);
+fn claim_after_a_failure_skips_a_log_that_is_far_behind() {
+    for partition in MODES {
+        let mut net = Net::three(partition);
+        net.isolate(0);
+        net.run(500);
+        assert_eq!(net.nodes[2].awaits_log(FAR_BEHIND), partition == Partition::Majority);
+        assert!(net.nodes[2].awaits_log(Duration::from_secs(1)));
+    }
+}
+
+#[test]
+fn claim_waits_for_every_log_in_a_planned_handover() {
     let mut net = Net::three(Partition::Continue);
     net.resigned.insert(0);
     net.run(1_000);
-    assert!(net.nodes[0].awaits_log(far_behind));
-    assert!(!net.nodes[2].awaits_log(far_behind));
-    assert!(net.nodes[2].awaits_log(Duration::from_secs(1)));
+    assert!(net.nodes[2].awaits_log(FAR_BEHIND));
 
-    net.run(20_000);
+    net.isolate(0);
+    net.run(500);
 
-    assert!(!net.nodes[0].awaits_log(far_behind), "its writes as the primary have been delivered");
-    assert!(Net::three(Partition::Majority).nodes[2].awaits_log(far_behind));
+    assert!(net.nodes[2].awaits_log(FAR_BEHIND), "a node that has resigned and stopped has not failed");
+}
+
+#[test]
+fn claim_after_a_failure_waits_for_the_log_of_a_former_primary() {
+    let mut net = Net::three(Partition::Continue);
+    net.resigned.insert(0);
+    net.isolate(2);
+    net.run(8_000);
+    assert!(net.nodes[0].awaits_log(FAR_BEHIND));
+    assert!(!net.nodes[0].awaits_log(Duration::from_secs(4)), "this log has only later writes");
 }
