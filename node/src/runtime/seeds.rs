@@ -141,7 +141,8 @@ impl Runtime {
     async fn resolve(&self, seed: &Seed) {
         let addrs = seed.look_up(self.transport.local_addr().ok()).await;
         if !addrs.is_empty() {
-            if !self.replica.phase.is_serving() {
+            // Founding waits for the addresses of the first lookup, even if this node serves already.
+            if !self.replica.phase.is_serving() || seed.looked_up_at.get().is_none() {
                 self.joining.lock().learn(addrs.iter().copied());
             }
             *seed.addrs.lock() = addrs;

@@ -1,6 +1,8 @@
 //! Tests of seeds whose addresses change, and of the reports about seeds that cannot be reached.
 
 use std::net::UdpSocket;
+use std::thread::sleep;
+use std::time::Duration;
 
 use crate::admin::get;
 use crate::support::{Names, Node, PATIENCE, Spec, TempDir, free_ports, keygen, local, wait_for, wait_value};
@@ -50,6 +52,40 @@ fn new_nodes_found_no_cluster_while_a_name_server_may_name_theirs() {
         node.wait_members(&["a healthy", "b healthy", "c healthy"], PATIENCE);
         assert!(!node.log().contains("founded separately"), "{}", node.log());
     }
+}
+
+/// Starts two new nodes, of which only `informed` has the name of a running cluster. It is resolved once that node serves.
+fn assert_late_address_is_tried_before_founding(informed: &str, other: &str) {
+    let dir = TempDir::new();
+    let names = Names::new(&dir);
+    let first = Spec::keyed(&dir, "a").serve();
+    let joining = |node| Spec::keyed(&dir, node).with("--bootstrap-expect", "2");
+    let informed =
+        names.start(&joining(informed).with("--seed", &format!("peers.test:{}", first.spec.peer())));
+    let other = joining(other).seed(informed.spec.peer()).start();
+    informed.wait_log("join: serving");
+
+    // The pause keeps the first node from winning the race against a founding.
+    first.signal("STOP");
+    names.lead_to(&["127.0.0.1"]);
+    informed.wait_status(PATIENCE, |status| status["seeds"][0]["error"].is_null());
+    sleep(Duration::from_millis(400));
+    first.signal("CONT");
+
+    for node in [&informed, &other] {
+        node.wait_members(&["a healthy", "b healthy", "c healthy"], PATIENCE);
+        assert!(!node.log().contains("founded separately"), "{}", node.log());
+    }
+}
+
+#[test]
+fn a_candidate_tries_a_late_address_before_it_founds_a_cluster() {
+    assert_late_address_is_tried_before_founding("b", "c");
+}
+
+#[test]
+fn a_voter_tries_a_late_address_before_it_consents_to_a_founding() {
+    assert_late_address_is_tried_before_founding("c", "b");
 }
 
 #[test]

@@ -334,15 +334,19 @@ impl Runtime {
         }
     }
 
+    /// Returns whether a seed may still lead to an existing cluster. While one may, this node helps to found no other.
+    fn awaits_seeds(&self) -> bool {
+        let seeds_known_at = self.addresses.seeds_known_at();
+        if self.poll_seed_wait() || Instant::now() < seeds_known_at {
+            return true;
+        }
+        !self.has_tried_seeds() && seeds_known_at.elapsed() < FOUNDING_TIMEOUT
+    }
+
     /// If it is this node's turn, asks the nodes that have no configuration for consent to create the first
     /// one.
     fn campaign(self: &Arc<Self>) {
-        let seeds_known_at = self.addresses.seeds_known_at();
-        if self.poll_seed_wait() || Instant::now() < seeds_known_at {
-            return;
-        }
-        // Nodes that restart together must hear from the rest of their cluster before they found another.
-        if !self.has_tried_seeds() && seeds_known_at.elapsed() < FOUNDING_TIMEOUT {
+        if self.awaits_seeds() {
             return;
         }
         let electors = self.replica.cluster.lock().electors();

@@ -65,7 +65,7 @@ impl Serve<Candidacy> for Runtime {
         if candidacy.founder != from.incarnation {
             return Err(malformed("a node may propose only itself as the founder"));
         }
-        Ok(!self.poll_seed_wait() && self.replica.cluster.lock().consent(&from.node, candidacy))
+        Ok(!self.awaits_seeds() && self.replica.cluster.lock().consent(&from.node, candidacy))
     }
 }
 
