@@ -136,7 +136,7 @@ impl Primaries {
     }
 
     /// Returns whether the answer to a claim waits for this node's log, whose oldest write has the age `lag`. After a
-    /// failure the claimant catches up anyway, so a log that is far behind would only delay it. The exception is a log
+    /// failure, a log that is far behind is reported as [undrained](Self::note_drain) at once. The exception is a log
     /// that may contain writes which this node executed as a primary.
     pub(crate) fn awaits_log(&self, lag: Duration) -> bool {
         // The lag is sampled, so the oldest write may be a little older.

@@ -13,6 +13,7 @@ use crate::ports::redis::execution::job_options::JobOptions;
 use crate::ports::redis::execution::route_choice::runs_at_receiver;
 use crate::ports::redis::protocol::{OwnedArgs, Parser, Protocol};
 use crate::protocols::routing::{CLAIM_PATIENCE, Job, JobResult};
+use crate::replica::waiters::HOLD_STEP;
 
 /// The size of the replies after which the remaining commands are left to the next job.
 pub(super) const REPLIES_BYTES_LIMIT: usize = 4 * 1024 * 1024;
@@ -32,7 +33,9 @@ impl Pipeline {
             return JobResult::default();
         }
         self.executor.session.deadline = job.deadline;
-        let deadline = began + CLAIM_PATIENCE;
+        // Only the sender knows the timeout of a blocked request, so an attempt does not wait here for a takeover.
+        let returns_early = job.extension.waiter.is_some() && !routing.is_routine_wait(job.slot);
+        let deadline = began + if returns_early { HOLD_STEP } else { CLAIM_PATIENCE };
         let mut parser = Parser::default();
         let mut input = BytesMut::new();
         let mut output = BytesMut::new();
