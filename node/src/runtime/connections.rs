@@ -192,7 +192,8 @@ impl Runtime {
         members.retain(|member| self.peers.shares_addresses_with(member.node()));
         let members = members.iter().map(Peer::info).map(|info| (info.node.clone(), info.addr));
         let clock = self.replica.clock.send_time();
-        let mut owners = self.replica.progress().publish_table(Instant::now(), clock);
+        let mut owners =
+            self.replica.progress().publish_table(ActorId::new(to.incarnation), Instant::now(), clock);
         owners.held.clear();
         Greeting {
             clock,

@@ -159,8 +159,8 @@ fn root(
     // Both sides collect tombstones before comparing, so that they agree on which are gone.
     replica.remover().collect(now);
     let clock = replica.clock.send_time();
-    let repeated = (has_full_terms || replica.remover().should_send_progress(now)).then(|| {
-        let mut owners = replica.progress().publish_table(now, clock);
+    let repeated = (has_full_terms || replica.remover().should_send_progress(from, now)).then(|| {
+        let mut owners = replica.progress().publish_table(from, now, clock);
         owners.leave_out(&received_table);
         owners.ended = ended;
         RepeatedState { flushed: replica.store.flushed(), owners }

@@ -107,8 +107,8 @@ impl Progress {
 /// Sync sessions and repairs.
 impl Progress {
     /// Advances this node's watermark, and returns the table of all watermarks for a peer.
-    pub(crate) fn publish_table(&self, now: Instant, clock: Hlc) -> OwnerTable {
-        self.watermarks.lock().publish_table(now, clock)
+    pub(crate) fn publish_table(&self, to: ActorId, now: Instant, clock: Hlc) -> OwnerTable {
+        self.watermarks.lock().publish_table(to, now, clock)
     }
 
     /// Merges a peer's table. Returns the owners in it that have ended, to be reported back.

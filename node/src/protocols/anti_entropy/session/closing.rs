@@ -29,7 +29,7 @@ impl SyncSession {
         let mut owners = OwnerTable::default();
         if self.basis.has_received_table {
             if !self.basis.has_sent_table {
-                owners = replica.progress().publish_table(now, replica.clock.send_time());
+                owners = replica.progress().publish_table(self.peer, now, replica.clock.send_time());
             }
             // Use the values from before the comparison.
             owners.held = std::mem::take(&mut self.exchange.mine.held);

@@ -21,12 +21,12 @@ impl SyncSession {
         replica.remover().collect(now);
         let clock = replica.clock.send_time();
         self.basis.has_sent_table =
-            peer_has_released.is_some() || replica.remover().should_send_progress(now);
+            peer_has_released.is_some() || replica.remover().should_send_progress(self.peer, now);
         let flushed = replica.store.flushed();
-        let repeated = self
-            .basis
-            .has_sent_table
-            .then(|| RepeatedState { flushed, owners: replica.progress().publish_table(now, clock) });
+        let repeated = self.basis.has_sent_table.then(|| RepeatedState {
+            flushed,
+            owners: replica.progress().publish_table(self.peer, now, clock),
+        });
         self.basis.given = replica.foreign_copies().given(clock);
         let held = replica.progress().seen_times();
         self.exchange.begin(replica, Side::new(clock, held));

@@ -39,7 +39,7 @@ fn costs(keys: usize) -> [String; 5] {
     let [none, one, ten, many] = [0, 1, 10, 1_000].map(|changed: usize| {
         let pair = differing(&filled, (0..keys).step_by(keys / changed.max(1)).take(changed));
         for node in &pair {
-            node.progress().publish_table(Instant::now(), Hlc::ZERO);
+            node.progress().publish_table(filled.store.actor(), Instant::now(), Hlc::ZERO);
         }
         let [a, b] = pair;
         cost(&a, &b)

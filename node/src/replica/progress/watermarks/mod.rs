@@ -63,7 +63,7 @@ pub(crate) struct Watermarks {
     /// Ended incarnations, with the local time at which this node learned of their end.
     ended: BTreeMap<ActorId, Hlc>,
     alone: bool,
-    /// When this node last sent its table to a peer.
+    /// When this node last sent its table to a peer that passes it on.
     table_sent_at: Option<Instant>,
     /// Whether nodes hold different slots, so that a peer's progress with a third node does not apply to this
     /// node.
@@ -170,16 +170,19 @@ impl Watermarks {
         }
     }
 
-    /// Returns whether it is time to send this node's table to a peer again.
-    pub(crate) fn is_due(&self, now: Instant) -> bool {
-        self.table_sent_at
-            .is_none_or(|table_sent_at| now.saturating_duration_since(table_sent_at) >= PUBLISH_INTERVAL)
+    /// Returns whether it is time to send this node's table to a peer. A lite node asks when it wants one.
+    pub(crate) fn is_due(&self, to: ActorId, now: Instant) -> bool {
+        let has_waited = |sent_at| now.saturating_duration_since(sent_at) >= PUBLISH_INTERVAL;
+        !is_lite(to.get()) && self.table_sent_at.is_none_or(has_waited)
     }
 
     /// Returns the table to send to a peer. `now` and `clock` are local times.
-    pub(crate) fn publish_table(&mut self, now: Instant, clock: Hlc) -> OwnerTable {
+    pub(crate) fn publish_table(&mut self, to: ActorId, now: Instant, clock: Hlc) -> OwnerTable {
         self.advance(now, clock);
-        self.table_sent_at = Some(now);
+        // A lite node passes no rows on, so the table stays due for the owners.
+        if !is_lite(to.get()) {
+            self.table_sent_at = Some(now);
+        }
         if is_lite(self.me.get()) {
             return OwnerTable::default();
         }
@@ -211,15 +214,15 @@ impl Watermarks {
     }
 
     /// Merges a peer's table. Returns the owners in it that have ended, to be reported back to the peer.
-    pub(crate) fn merge_table(&mut self, table_sent_at: &OwnerTable, clock: Hlc) -> Vec<ActorId> {
-        for actor in table_sent_at.ended.iter().take(OWNERS_LIMIT) {
+    pub(crate) fn merge_table(&mut self, table: &OwnerTable, clock: Hlc) -> Vec<ActorId> {
+        for actor in table.ended.iter().take(OWNERS_LIMIT) {
             // A reachable incarnation cannot have ended.
             if *actor != self.me && !self.is_owner_reachable(*actor) {
                 self.retire(*actor, clock);
             }
         }
         let mut ended = Vec::new();
-        for row in table_sent_at.rows.iter().take(OWNERS_LIMIT) {
+        for row in table.rows.iter().take(OWNERS_LIMIT) {
             if row.actor == self.me {
                 continue;
             }
@@ -262,8 +265,8 @@ impl Watermarks {
     /// owner's progress with other incarnations at the start of the session.
     pub(crate) fn completed(&mut self, owner: ActorId, until: Hlc, held: &[(ActorId, Hlc)]) {
         let held = if self.pairs { &[] } else { held };
-        let table_sent_at = held.iter().take(HELD_LIMIT).copied();
-        for (actor, until) in std::iter::once((owner, until)).chain(table_sent_at) {
+        let adopted = held.iter().take(HELD_LIMIT).copied();
+        for (actor, until) in std::iter::once((owner, until)).chain(adopted) {
             if actor == self.me || until == Hlc::ZERO {
                 continue;
             }

@@ -1,7 +1,8 @@
 use super::*;
+use crate::base::lite::new_incarnation;
+use crate::cluster::placement::testing::name;
 
 const PUBLISH_DELAY: Duration = Duration::from_secs(30);
-use crate::cluster::placement::testing::name;
 
 /// A set of nodes that know each other.
 struct Nodes {
@@ -39,7 +40,8 @@ impl Nodes {
     /// Simulates a successful sync session.
     fn sync(&mut self, a: usize, b: usize) {
         let (now, clock) = (self.now, self.clock());
-        let (sent_a, sent_b) = (self.all[a].publish_table(now, clock), self.all[b].publish_table(now, clock));
+        let sent_a = self.all[a].publish_table(actor(b), now, clock);
+        let sent_b = self.all[b].publish_table(actor(a), now, clock);
         let ended_a = self.all[b].merge_table(&sent_a, clock);
         let ended_b = self.all[a].merge_table(&sent_b, clock);
         for (node, ended) in [(a, ended_a), (b, ended_b)] {
@@ -160,7 +162,7 @@ fn watermark_computed_without_an_owner_is_ignored() {
     }
     nodes.sync_all(&[0, 1]);
     let (now, clock) = (nodes.now, nodes.clock());
-    let sent = nodes.all[1].publish_table(now, clock);
+    let sent = nodes.all[1].publish_table(actor(0), now, clock);
     nodes.all[2].merge_table(&sent, clock);
     nodes.all[2].completed(actor(0), clock, &[(actor(1), clock)]);
     nodes.pass(PUBLISH_DELAY);
@@ -168,7 +170,7 @@ fn watermark_computed_without_an_owner_is_ignored() {
     // Once they learn of node 2, it holds back their watermarks.
     let before = nodes.agreed(0);
     let (now, clock) = (nodes.now, nodes.clock());
-    let sent = nodes.all[2].publish_table(now, clock);
+    let sent = nodes.all[2].publish_table(actor(0), now, clock);
     nodes.all[0].merge_table(&sent, clock);
     nodes.sync_all(&[0, 1]);
     assert_eq!(nodes.agreed(0), before);
@@ -273,7 +275,7 @@ fn departed_writer_may_leave_orphans_until_all_owners_sync() {
 fn old_incarnation_is_retired_when_its_name_is_reused() {
     let mut nodes = Nodes::new(2);
     let clock = nodes.clock();
-    let past = Watermarks::new(name(1), actor(9), PUBLISH_DELAY).publish_table(nodes.now, clock);
+    let past = Watermarks::new(name(1), actor(9), PUBLISH_DELAY).publish_table(actor(0), nodes.now, clock);
     nodes.all.iter_mut().for_each(|node| _ = node.merge_table(&past, clock));
     nodes.sync_all(&[0, 1]);
     nodes.sync_all(&[0, 1]);
@@ -298,18 +300,33 @@ fn progress_is_passed_on_only_while_all_nodes_hold_all_data() {
 }
 
 #[test]
+fn table_for_a_lite_node_does_not_replace_the_one_for_the_owners() {
+    let mut nodes = Nodes::new(2);
+    let (now, clock) = (nodes.now, nodes.clock());
+    let lite = ActorId::new(new_incarnation(7, true));
+    assert!(!nodes.all[0].is_due(lite, now));
+
+    nodes.all[0].publish_table(lite, now, clock);
+
+    assert!(nodes.all[0].is_due(actor(1), now));
+}
+
+#[test]
 fn table_is_due_regularly_and_leaves_out_what_its_receiver_knows() {
     let mut nodes = Nodes::new(3);
     let (now, clock) = (nodes.now, nodes.clock());
-    assert!(nodes.all[0].is_due(now));
+    assert!(nodes.all[0].is_due(actor(1), now));
     nodes.sync(0, 1);
-    assert_eq!([1, 2].map(|halves| nodes.all[0].is_due(now + PUBLISH_INTERVAL / 2 * halves)), [false, true]);
+    assert_eq!(
+        [1, 2].map(|halves| nodes.all[0].is_due(actor(1), now + PUBLISH_INTERVAL / 2 * halves)),
+        [false, true]
+    );
     assert_eq!([1, 2].map(|node| nodes.all[0].reported_at(actor(node))), [clock, Hlc::ZERO]);
     nodes.pass(Duration::from_secs(1));
     nodes.sync(1, 2);
     let (now, clock) = (nodes.now, nodes.clock());
-    let (received, mut table) =
-        (nodes.all[0].publish_table(now, clock), nodes.all[1].publish_table(now, clock));
+    let received = nodes.all[0].publish_table(actor(1), now, clock);
+    let mut table = nodes.all[1].publish_table(actor(0), now, clock);
     table.leave_out(&received);
     assert_eq!(Vec::from_iter(table.rows.iter().map(|row| row.actor)), [1, 2].map(actor));
     assert_eq!(Vec::from_iter(table.held.iter().map(|(actor, _)| *actor)), [0, 2].map(actor));
@@ -338,7 +355,7 @@ fn dead_incarnation_is_retired_once_its_successor_is_reachable() {
     let (now, clock, one) = (nodes.now, nodes.clock(), &mut nodes.all[0]);
     for node in 0..3 {
         one.merge_table(
-            &Watermarks::new(name(node), actor(10 + node), PUBLISH_DELAY).publish_table(now, clock),
+            &Watermarks::new(name(node), actor(10 + node), PUBLISH_DELAY).publish_table(actor(0), now, clock),
             clock,
         );
     }

@@ -372,10 +372,11 @@ impl Remover<'_> {
     }
 
     /// Returns whether to send a peer the progress of all owners, because local tombstones or spent shares may be waiting
-    /// for it, or no report was sent for a while.
-    pub(crate) fn should_send_progress(&self, now: Instant) -> bool {
+    /// for it, or the regular report is due.
+    pub(crate) fn should_send_progress(&self, to: ActorId, now: Instant) -> bool {
         let is_sweeping = self.removals.state.lock().is_sweeping;
-        is_sweeping || self.replica.store.tombstones() > 0 || self.replica.progress().watermarks().is_due(now)
+        let is_waiting = is_sweeping || self.replica.store.tombstones() > 0;
+        is_waiting || self.replica.progress().watermarks().is_due(to, now)
     }
 
     fn advance_watermarks(&self, now: Instant) -> Hlc {
