@@ -54,7 +54,7 @@ fn new_nodes_found_no_cluster_while_a_name_server_may_name_theirs() {
     }
 }
 
-/// Starts two new nodes, of which only `informed` has the name of a running cluster. It is resolved once that node serves.
+/// Starts two new nodes, of which only `informed` has a seed in a running cluster. That seed's name resolves late.
 fn assert_late_address_is_tried_before_founding(informed: &str, other: &str) {
     let dir = TempDir::new();
     let names = Names::new(&dir);
@@ -65,7 +65,7 @@ fn assert_late_address_is_tried_before_founding(informed: &str, other: &str) {
     let other = joining(other).seed(informed.spec.peer()).start();
     informed.wait_log("join: serving");
 
-    // The pause keeps the first node from winning the race against a founding.
+    // A quick answer from the first node would hide a founding that begins too early.
     first.signal("STOP");
     names.lead_to(&["127.0.0.1"]);
     informed.wait_status(PATIENCE, |status| status["seeds"][0]["error"].is_null());

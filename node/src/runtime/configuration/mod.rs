@@ -334,7 +334,7 @@ impl Runtime {
         }
     }
 
-    /// Returns whether a seed may still lead to an existing cluster. While one may, this node helps to found no other.
+    /// Returns whether a seed may still lead to an existing cluster. If so, this node neither founds nor votes.
     fn awaits_seeds(&self) -> bool {
         let seeds_known_at = self.addresses.seeds_known_at();
         if self.poll_seed_wait() || Instant::now() < seeds_known_at {

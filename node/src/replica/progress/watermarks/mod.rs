@@ -63,7 +63,7 @@ pub(crate) struct Watermarks {
     /// Ended incarnations, with the local time at which this node learned of their end.
     ended: BTreeMap<ActorId, Hlc>,
     alone: bool,
-    /// When this node last sent its table to a peer that passes it on.
+    /// When this node last sent its table to another owner.
     table_sent_at: Option<Instant>,
     /// Whether nodes hold different slots, so that a peer's progress with a third node does not apply to this
     /// node.
@@ -170,7 +170,7 @@ impl Watermarks {
         }
     }
 
-    /// Returns whether it is time to send this node's table to a peer. A lite node asks when it wants one.
+    /// Returns whether it is time to send this node's table to a peer. Lite nodes request it themselves.
     pub(crate) fn is_due(&self, to: ActorId, now: Instant) -> bool {
         let has_waited = |sent_at| now.saturating_duration_since(sent_at) >= PUBLISH_INTERVAL;
         !is_lite(to.get()) && self.table_sent_at.is_none_or(has_waited)
@@ -179,7 +179,7 @@ impl Watermarks {
     /// Returns the table to send to a peer. `now` and `clock` are local times.
     pub(crate) fn publish_table(&mut self, to: ActorId, now: Instant, clock: Hlc) -> OwnerTable {
         self.advance(now, clock);
-        // A lite node passes no rows on, so the table stays due for the owners.
+        // Lite nodes do not forward the table, so the other owners must still be sent one.
         if !is_lite(to.get()) {
             self.table_sent_at = Some(now);
         }
