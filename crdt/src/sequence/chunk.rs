@@ -9,6 +9,8 @@ use crate::{ActorId, Hlc, Stamp, varint};
 /// The maximum size of a chunk's buffer. An element that exceeds it has a chunk of its own.
 pub(super) const CHUNK_BYTES_LIMIT: usize = 8192;
 const STAMP_BYTES: usize = 24;
+/// The unused bytes that a chunk may have beyond the size of its records, so that a short queue is rarely copied.
+const SLACK_BYTES: usize = 1024;
 
 /// Records are appended to the buffer wherever they belong in the order, so an insertion moves only offsets. A
 /// record is the lengths of the name and the value, the name, the stamp and the value.
@@ -116,7 +118,8 @@ impl Chunk {
         let bytes = record_bytes(element);
         if self.records.capacity() - offset < bytes {
             // More pushes are likely to follow at an end. Elsewhere, spare room would mostly stay unused.
-            let spare = if is_push { offset } else { 0 };
+            let spare =
+                if is_push { offset.min(self.unused_limit().saturating_sub(self.dead_bytes)) } else { 0 };
             self.records.reserve_exact(spare.min(CHUNK_BYTES_LIMIT - offset).max(bytes));
         }
         let Element { name, stamp, value } = element;
@@ -154,6 +157,11 @@ impl Chunk {
     /// Returns the size of the buffer that holds no live record.
     pub(super) fn unused_bytes(&self) -> usize {
         self.records.capacity() - self.live_bytes()
+    }
+
+    /// Returns the most unused bytes that a chunk keeps, so that it takes about twice the size of its records at most.
+    pub(super) fn unused_limit(&self) -> usize {
+        self.live_bytes() + SLACK_BYTES
     }
 
     /// Frees the spare capacity.

@@ -290,7 +290,7 @@ impl Sequence {
                 } else {
                     // Removing the latest record leaves no dead bytes, but does leave its room.
                     chunk.dead_bytes() > chunk.live_bytes().max(512)
-                        || chunk.unused_bytes() > 2 * chunk.live_bytes() + 1024
+                        || chunk.unused_bytes() > chunk.unused_limit()
                 };
                 if is_sparse && !is_draining {
                     *chunk = chunk.compacted();

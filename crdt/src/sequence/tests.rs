@@ -112,3 +112,30 @@ fn long_queue_reuses_its_chunks_and_frees_them_when_it_drains() {
     assert_eq!(sequence.chunk_bytes, 0);
     assert_holds(&copies[0].0, &copies[0].1);
 }
+
+/// The sequence is used as a queue and as a stack, and its length wanders below that of a chunk.
+#[test]
+fn short_sequence_takes_at_most_twice_its_size() {
+    /// Covers the slack and the offsets of a chunk.
+    const FIXED_BYTES: usize = 2_000;
+    for prefix in [b'l', b'g'] {
+        let (mut rng, mut sequence, mut number) = (SmallRng::seed_from_u64(1), Sequence::default(), 0_u32);
+        for _ in 0..300 {
+            let len = rng.random_range(1..120);
+            while sequence.len() != len {
+                if sequence.len() < len {
+                    number += 1;
+                    let name = [&[prefix, 0][..], &number.to_be_bytes()].concat();
+                    let element = Element { name: &name, stamp: Stamp::ZERO, value: &[7; 30] };
+                    sequence.insert(sequence.end(), element);
+                } else {
+                    let rank = if rng.random() { 0 } else { sequence.len() - 1 };
+                    sequence.remove(sequence.place_of_rank(rank));
+                }
+                let live: usize = sequence.iter().map(record_bytes).sum();
+                let allowed = 2 * live + FIXED_BYTES * sequence.chunks.len();
+                assert!(sequence.chunk_bytes <= allowed, "{} bytes hold {live}", sequence.chunk_bytes);
+            }
+        }
+    }
+}
