@@ -10,7 +10,7 @@ use crate::{ActorId, Hlc, Stamp, varint};
 pub(super) const CHUNK_BYTES_LIMIT: usize = 8192;
 const STAMP_BYTES: usize = 24;
 /// The unused bytes that a chunk may have beyond the size of its records, so that a short queue is rarely copied.
-const SLACK_BYTES: usize = 1024;
+pub(super) const SLACK_BYTES: usize = 512;
 
 /// Records are appended to the buffer wherever they belong in the order, so an insertion moves only offsets. A
 /// record is the lengths of the name and the value, the name, the stamp and the value.
@@ -118,6 +118,7 @@ impl Chunk {
         let bytes = record_bytes(element);
         if self.records.capacity() - offset < bytes {
             // More pushes are likely to follow at an end. Elsewhere, spare room would mostly stay unused.
+            // Dead records count towards the limit of unused bytes.
             let spare =
                 if is_push { offset.min(self.unused_limit().saturating_sub(self.dead_bytes)) } else { 0 };
             self.records.reserve_exact(spare.min(CHUNK_BYTES_LIMIT - offset).max(bytes));
@@ -159,7 +160,7 @@ impl Chunk {
         self.records.capacity() - self.live_bytes()
     }
 
-    /// Returns the most unused bytes that a chunk keeps, so that it takes about twice the size of its records at most.
+    /// Returns the most unused bytes that a chunk keeps. Growth and compaction both follow this limit.
     pub(super) fn unused_limit(&self) -> usize {
         self.live_bytes() + SLACK_BYTES
     }

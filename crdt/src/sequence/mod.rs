@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-use chunk::{CHUNK_BYTES_LIMIT, Chunk, record_bytes};
+use chunk::{CHUNK_BYTES_LIMIT, Chunk, SLACK_BYTES, record_bytes};
 pub use iter::ElementRange;
 
 use crate::Stamp;
@@ -289,7 +289,7 @@ impl Sequence {
                     chunk.unused_bytes() > chunk.live_bytes() / 8
                 } else {
                     // Removing the latest record leaves no dead bytes, but does leave its room.
-                    chunk.dead_bytes() > chunk.live_bytes().max(512)
+                    chunk.dead_bytes() > chunk.live_bytes().max(SLACK_BYTES)
                         || chunk.unused_bytes() > chunk.unused_limit()
                 };
                 if is_sparse && !is_draining {

@@ -113,11 +113,11 @@ fn long_queue_reuses_its_chunks_and_frees_them_when_it_drains() {
     assert_holds(&copies[0].0, &copies[0].1);
 }
 
-/// The sequence is used as a queue and as a stack, and its length wanders below that of a chunk.
+/// Elements leave at both ends, and those of groups arrive anywhere. The length stays below that of a chunk.
 #[test]
 fn short_sequence_takes_at_most_twice_its_size() {
-    /// Covers the slack and the offsets of a chunk.
-    const FIXED_BYTES: usize = 2_000;
+    /// Covers the slack, the offsets and the overhead of a chunk.
+    const FIXED_BYTES: usize = 1_200;
     for prefix in [b'l', b'g'] {
         let (mut rng, mut sequence, mut number) = (SmallRng::seed_from_u64(1), Sequence::default(), 0_u32);
         for _ in 0..300 {
@@ -125,9 +125,10 @@ fn short_sequence_takes_at_most_twice_its_size() {
             while sequence.len() != len {
                 if sequence.len() < len {
                     number += 1;
-                    let name = [&[prefix, 0][..], &number.to_be_bytes()].concat();
+                    let rank = if prefix == b'g' { rng.random() } else { 0 };
+                    let name = [&[prefix, 0, rank][..], &number.to_be_bytes()].concat();
                     let element = Element { name: &name, stamp: Stamp::ZERO, value: &[7; 30] };
-                    sequence.insert(sequence.end(), element);
+                    sequence.insert(sequence.find(&name).0, element);
                 } else {
                     let rank = if rng.random() { 0 } else { sequence.len() - 1 };
                     sequence.remove(sequence.place_of_rank(rank));
