@@ -118,7 +118,7 @@ fn long_queue_reuses_its_chunks_and_frees_them_when_it_drains() {
 fn short_sequence_takes_at_most_twice_its_size() {
     /// Covers the slack, the offsets and the overhead of a chunk.
     const FIXED_BYTES: usize = 1_200;
-    for prefix in [b'l', b'g'] {
+    for prefix in *b"lg" {
         let (mut rng, mut sequence, mut number) = (SmallRng::seed_from_u64(1), Sequence::default(), 0_u32);
         for _ in 0..300 {
             let len = rng.random_range(1..120);
