@@ -9,7 +9,7 @@ use crate::{ActorId, Hlc, Stamp, varint};
 /// The maximum size of a chunk's buffer. An element that exceeds it has a chunk of its own.
 pub(super) const CHUNK_BYTES_LIMIT: usize = 8192;
 const STAMP_BYTES: usize = 24;
-/// The unused bytes that a chunk may have beyond the size of its records, so that a short queue is rarely copied.
+/// A buffer may be twice as large as its live records, plus this margin. The margin saves short queues many copies.
 pub(super) const SLACK_BYTES: usize = 512;
 
 /// Records are appended to the buffer wherever they belong in the order, so an insertion moves only offsets. A
@@ -118,7 +118,7 @@ impl Chunk {
         let bytes = record_bytes(element);
         if self.records.capacity() - offset < bytes {
             // More pushes are likely to follow at an end. Elsewhere, spare room would mostly stay unused.
-            // Dead records count towards the limit of unused bytes.
+            // Removed records still take room in the buffer, so they reduce the spare room that may be added.
             let spare =
                 if is_push { offset.min(self.unused_limit().saturating_sub(self.dead_bytes)) } else { 0 };
             self.records.reserve_exact(spare.min(CHUNK_BYTES_LIMIT - offset).max(bytes));

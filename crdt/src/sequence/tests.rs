@@ -113,13 +113,15 @@ fn long_queue_reuses_its_chunks_and_frees_them_when_it_drains() {
     assert_holds(&copies[0].0, &copies[0].1);
 }
 
-/// Elements leave at both ends, and those of groups arrive anywhere. The length stays below that of a chunk.
+/// A sequence of a few kilobytes grows and shrinks at random. It holds a list (`l`), or consumer groups (`g`).
 #[test]
 fn short_sequence_takes_at_most_twice_its_size() {
-    /// Covers the slack, the offsets and the overhead of a chunk.
+    /// The allowance for each chunk: `SLACK_BYTES`, its index of offsets, and its own fields.
     const FIXED_BYTES: usize = 1_200;
     for prefix in *b"lg" {
-        let (mut rng, mut sequence, mut number) = (SmallRng::seed_from_u64(1), Sequence::default(), 0_u32);
+        let mut rng = SmallRng::seed_from_u64(1);
+        let mut sequence = Sequence::default();
+        let mut number = 0_u32;
         for _ in 0..300 {
             let len = rng.random_range(1..120);
             while sequence.len() != len {
