@@ -116,9 +116,9 @@ impl fmt::Display for Report {
         writeln!(f, "{events} events, trace hash {trace_hash}")?;
         let Traffic { delivered, .. } = self.traffic;
         writeln!(f, "{delivered} datagrams delivered, {} dropped", self.dropped_messages)?;
-        match self.figures.converged_after_s {
-            Some(seconds) => writeln!(f, "converged {seconds:.1} s after healing")?,
-            None => writeln!(f, "did not converge")?,
+        // Many scenarios do not measure this time. A cluster that fails to converge is among the violations.
+        if let Some(seconds) = self.figures.converged_after_s {
+            writeln!(f, "converged {seconds:.1} s after healing")?;
         }
         write!(f, "{} violations", self.violations.len() as u64 + self.violations_beyond_limit)
     }

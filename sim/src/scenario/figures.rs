@@ -80,6 +80,6 @@ pub struct Figures {
     pub faults: u32,
     /// The duration of the longest partition in virtual seconds. Only some scenarios measure it.
     pub cut_s_max: f64,
-    /// Virtual seconds from healing until convergence, or `None` if the nodes never converged.
+    /// Virtual seconds from healing until convergence. `None` if the nodes never converged, or the scenario does not measure it.
     pub converged_after_s: Option<f64>,
 }
