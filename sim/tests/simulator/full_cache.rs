@@ -171,7 +171,8 @@ fn first_update_of_a_new_key_is_local_also_after_a_rolling_restart() {
 }
 
 #[test]
-fn counter_that_only_other_owners_hold_is_recalled_after_many_rounds() {
+#[ignore = "can take over 20 s"]
+fn release_only_counter_that_only_other_owners_hold_is_recalled_after_many_rounds() {
     const COUNTERS: usize = 40;
     output_of(run(Settings::new(1), |world| async move {
         let cluster = Cluster::new(world, NODES, Tuning::default(), Writers::Anyone);
