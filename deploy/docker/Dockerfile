@@ -1,4 +1,4 @@
-# From the root of the repository: docker build -f deploy/docker/Dockerfile -t rumour:0.6.0 .
+# From the root of the repository: docker build -f deploy/docker/Dockerfile -t rumour:0.7.0 .
 # To use the release archive's binary and compile nothing, unpack the archive and add --build-context release=FOLDER.
 
 # The first and the last stage are of one Debian release, so that the binary finds the glibc it was linked against.

@@ -2,7 +2,7 @@
 name: rumour
 
 x-node: &node
-  image: rumour:0.6.0
+  image: rumour:0.7.0
   # The image is built from deploy/docker/Dockerfile.
   pull_policy: never
   restart: unless-stopped

@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/name: rumour
     app.kubernetes.io/instance: "rumour"
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
 spec:
   maxUnavailable: 1
   selector:
@@ -22,7 +22,7 @@ metadata:
   labels:
     app.kubernetes.io/name: rumour
     app.kubernetes.io/instance: "rumour"
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
 data:
   rumour.toml: |
     # Set here, not in the pod spec, so that changing the number of pods restarts none.
@@ -37,7 +37,7 @@ metadata:
   labels:
     app.kubernetes.io/name: rumour
     app.kubernetes.io/instance: "rumour"
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
 spec:
   selector:
     app.kubernetes.io/name: rumour
@@ -54,7 +54,7 @@ metadata:
   labels:
     app.kubernetes.io/name: rumour
     app.kubernetes.io/instance: "rumour"
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
 spec:
   clusterIP: None
   # No pod gets ready before it has found the others.
@@ -78,7 +78,7 @@ metadata:
   labels:
     app.kubernetes.io/name: rumour
     app.kubernetes.io/instance: "rumour"
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
 spec:
   replicas: 3
   serviceName: rumour-peers
@@ -127,7 +127,7 @@ spec:
               app.kubernetes.io/instance: "rumour"
       containers:
         - name: rumour
-          image: "rumour:0.6.0"
+          image: "rumour:0.7.0"
           imagePullPolicy: IfNotPresent
           args: [run]
           env:
