@@ -9,10 +9,10 @@ COPY . .
 ARG RUMOUR_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    cargo build --locked --profile dist -p rumour \
+    cargo build --locked --release -p rumour \
     && mkdir -p /out/bin /out/share/doc/rumour \
     && deploy/licences >/out/share/doc/rumour/libraries \
-    && strip --strip-debug -o /out/bin/rumour target/dist/rumour
+    && strip --strip-debug -o /out/bin/rumour target/release/rumour
 
 # This stage has the layout of the release archive, which can therefore replace it.
 FROM scratch AS release

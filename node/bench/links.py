@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures replication and repair over slow links, beside Valkey.
 
-    sudo python3 node/bench/links.py target/dist/rumour [ROW...]
+    sudo python3 node/bench/links.py target/release/rumour [ROW...]
 
 Each row starts three servers in the network namespaces of regions.py. One of them is 100 ms away. Byte counts include all headers and the
 background traffic. It needs valkey-server on PATH.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """What it takes three regions to become equal again after the network between them was cut.
 
-    sudo python3 node/bench/regions.py target/dist/rumour [--json]
+    sudo python3 node/bench/regions.py target/release/rumour [--json]
 
 Three network namespaces, one node in each, joined by a switch in this process that delays each frame, loses some, and can cut a region
 off. Linux only; needs ip (iproute2) and ethtool. Everything it makes is gone afterwards.

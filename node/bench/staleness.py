@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Repeats a scenario file of the simulator with real processes, and prints the same figures.
 
-    sudo python3 node/bench/staleness.py target/dist/rumour sim/scenarios/staleness.toml
+    sudo python3 node/bench/staleness.py target/release/rumour sim/scenarios/staleness.toml
 
 It uses the network namespaces and the switch of regions.py, so it supports only three nodes, one kind of link with delay and loss, and
 one workload of strings at the level One, without faults.

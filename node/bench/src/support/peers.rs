@@ -57,7 +57,7 @@ impl Peer {
             Self::ValkeyServer => "apt install valkey-server, or brew install valkey",
             Self::KeydbServer => "https://docs.keydb.dev/docs/download",
             Self::Memcached => "apt install memcached, or brew install memcached",
-            Self::Rumour | Self::Baseline => "cargo build --profile dist",
+            Self::Rumour | Self::Baseline => "cargo build --release",
         }
     }
 
