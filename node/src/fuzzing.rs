@@ -19,7 +19,6 @@ use crate::ports::redis::Users;
 use crate::ports::redis::protocol::{self, BufferShare, Parser};
 use crate::protocols::inspection::{DescribeKeys, NameKeys, SlotDigests, SlotVersions};
 use crate::protocols::peers::{Probe, Rpc, Traced};
-use crate::protocols::removal::VersionsRequest;
 use crate::protocols::replication::fuzzing::merge_frames;
 pub use crate::protocols::replication::fuzzing::{LOG_WRITER, log_frame};
 use crate::protocols::replication::{Ack, Reassembler};
@@ -46,7 +45,6 @@ pub const MESSAGES: &[Recode] = [
     rpc::<PausePops>(),
     rpc::<crate::runtime::WatchShortages>(),
     rpc::<Settle>(),
-    rpc::<VersionsRequest>(),
     rpc::<SlotDigests>(),
     rpc::<SlotVersions>(),
     rpc::<NameKeys>(),

@@ -142,7 +142,7 @@ async fn decide(
     let newcomer = &hello.info;
     if shared.tls.agreed_version(connection).is_none() {
         let text = format!(
-            "{} runs rumour 0.4.0 or older, which cannot share a cluster with 0.6.0: upgrade every node to 0.5.0 first, one release at a time",
+            "{} runs rumour 0.5.0 or older, which cannot share a cluster with 0.7.0: upgrade every node to 0.6.0 first, one release at a time",
             newcomer.node
         );
         return Err((Some(Reason::WrongVersion), Refusal::new(RETIRED_VERSION, &text)));

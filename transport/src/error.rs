@@ -166,7 +166,7 @@ pub enum DialError {
     #[error("this node's certificate has expired or is not valid yet: renew it, or correct the peer's clock")]
     OwnCertificateExpired,
     /// The peer speaks only protocol versions that this node no longer does.
-    #[error("the peer runs rumour 0.4.0 or older: upgrade every node to 0.5.0 first, one release at a time")]
+    #[error("the peer runs rumour 0.5.0 or older: upgrade every node to 0.6.0 first, one release at a time")]
     RetiredVersion,
 }
 

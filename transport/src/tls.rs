@@ -25,7 +25,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The version of the peer protocol, which covers all messages between nodes.
-pub const PROTOCOL_VERSION: u16 = 6;
+pub const PROTOCOL_VERSION: u16 = 7;
 
 /// A placeholder server name. A dialer does not know the peer's name in advance, and SNI is not sent.
 pub(crate) const SERVER_NAME: &str = "rumour";

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 use super::pubsub::BacklogLimits;
 use crate::base::lock_order::Mutex;
 use crate::base::timeouts::{BRIEF_WAIT, QUICK_REPLY_TIMEOUT};
-use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_6};
 
 /// The size at which a node's descriptions end, so that they fit into one message.
 const LINES_BYTES_LIMIT: usize = 8 * 1024 * 1024;
@@ -69,7 +69,7 @@ impl ClientReply {
 
 impl Rpc for ClientRequest {
     const KIND: u8 = 95;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = ClientReply;
 }
 
@@ -79,7 +79,7 @@ pub(crate) struct ReplicaLookup(IpAddr);
 
 impl Rpc for ReplicaLookup {
     const KIND: u8 = 220;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = ();
 }
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::worker;
 use crate::cluster::slot::SLOTS;
 use crate::cluster::slot_set::SlotSet;
-use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_5, malformed, unavailable};
+use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_6, malformed, unavailable};
 use crate::replica::Replica;
 use crate::replica::report::inspection::{EntrySummary, KeyCopy};
 use crate::replica::store::{VersionItem, version_page};
@@ -58,28 +58,28 @@ pub(crate) struct DescribeKeys(pub(crate) Vec<Bytes>);
 
 impl Rpc for SlotDigests {
     const KIND: u8 = 191;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const NEEDS_DATA: bool = true;
     type Reply = Vec<u64>;
 }
 
 impl Rpc for SlotVersions {
     const KIND: u8 = 192;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const NEEDS_DATA: bool = true;
     type Reply = VersionPage;
 }
 
 impl Rpc for NameKeys {
     const KIND: u8 = 193;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const NEEDS_DATA: bool = true;
     type Reply = Vec<Bytes>;
 }
 
 impl Rpc for DescribeKeys {
     const KIND: u8 = 194;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const NEEDS_DATA: bool = true;
     type Reply = Vec<KeyCopy>;
 }

@@ -20,7 +20,7 @@ use crate::base::route::Route;
 use crate::base::timeouts::{LAG_LIMIT, STALL_TIMEOUT};
 use crate::cluster::gossip::MemberState;
 use crate::cluster::slot::slot_of;
-use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_5, unavailable};
+use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_6, unavailable};
 use crate::replica::Replica;
 use crate::replica::loads::{IfBusy, Keep, Kept, Known, LoadDecision, LoadOutcome, StaleUse};
 
@@ -59,7 +59,7 @@ pub(crate) enum LoadStep {
     Renew { number: u64 },
     /// Reports the outcome of a load and how long to cache it.
     End { number: u64, outcome: LoadOutcome, keep: Keep },
-    /// Requests only the stale value of `key`, since wire version 5. The reply is `Ended`, with `Stale` or `Lost`.
+    /// Requests only the stale value of `key`. The reply is `Ended`, with `Stale` or `Lost`.
     Stale { key: Bytes, known: Stamp },
 }
 
@@ -82,7 +82,7 @@ pub(crate) enum LoadReply {
 
 impl Rpc for LoadRequest {
     const KIND: u8 = 13;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = LoadReply;
 }
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::kill_switch::KillSwitch;
 use crate::base::lock_order::Mutex;
 use crate::base::timeouts::QUICK_REPLY_TIMEOUT;
-use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_6};
 
 /// Kills the running script or function.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ pub(crate) enum KillOutcome {
 
 impl Rpc for Kill {
     const KIND: u8 = 102;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = KillOutcome;
 }
 

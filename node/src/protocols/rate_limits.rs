@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::base::lock_order::Mutex;
 use crate::base::timeouts::REPLY_TIMEOUT;
-use crate::protocols::peers::{PeerError, Peers, Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{PeerError, Peers, Rpc, Serve, VERSION_6};
 use crate::replica::rate_limits::{
     BATCH_SHARES, Decision, KeyId, Quota, RateLimitShare, RateLimitStatus, RateTable,
 };
@@ -28,7 +28,7 @@ pub(crate) struct RateLimitCounts(Vec<(KeyId, RateLimitShare)>);
 
 impl Rpc for RateLimitCounts {
     const KIND: u8 = 38;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = ();
 }
 

@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::base::lock_order::Mutex;
 use crate::base::timeouts::QUICK_REPLY_TIMEOUT;
-use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_6};
 
 /// The size of the cached sources at which the least recently used ones are dropped.
 const CACHE_BYTES_LIMIT: usize = 16 * 1024 * 1024;
@@ -35,7 +35,7 @@ pub(crate) enum ScriptRequest {
 
 impl Rpc for ScriptRequest {
     const KIND: u8 = 42;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = Option<Bytes>;
 }
 

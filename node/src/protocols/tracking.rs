@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout};
 
 use super::reads::ReadService;
 use crate::base::lock_order::Mutex;
-use crate::protocols::peers::{PeerError, Peers, Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{PeerError, Peers, Rpc, Serve, VERSION_6};
 use crate::replica::Replica;
 use crate::replica::tracking::near_copies::SILENCE_LIMIT;
 use crate::replica::tracking::subscriptions::{Poll, widened};
@@ -32,7 +32,7 @@ struct Polling {
 
 impl Rpc for Poll {
     const KIND: u8 = 37;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = Notices;
 }
 

@@ -10,7 +10,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::base::lite::is_lite;
 use crate::base::timeouts::REPLY_TIMEOUT;
-use crate::protocols::peers::{PeerError, Peers, Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{PeerError, Peers, Rpc, Serve, VERSION_6};
 use crate::replica::Replica;
 use crate::replica::clock::{ClockChange, SkewSample};
 use crate::replica::report::events::Event;
@@ -144,7 +144,7 @@ pub(crate) struct ReadClock;
 
 impl Rpc for ReadClock {
     const KIND: u8 = 5;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const MEMBERS_ONLY: bool = false;
     type Reply = ClockReading;
 }

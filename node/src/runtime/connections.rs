@@ -16,7 +16,7 @@ use crate::base::lite::is_lite;
 use crate::base::timeouts::SILENCE_LIMIT;
 use crate::cluster::configuration::ConfigOutcome;
 use crate::cluster::gossip::Reported;
-use crate::protocols::peers::{Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{Rpc, Serve, VERSION_6};
 use crate::protocols::replication;
 use crate::replica::error::NodeError;
 use crate::replica::progress::OwnerTable;
@@ -337,7 +337,7 @@ pub(crate) struct Greeting {
 
 impl Rpc for Greeting {
     const KIND: u8 = 1;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = Self;
 }
 

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::Runtime;
 use crate::base::timeouts::QUICK_REPLY_TIMEOUT;
 use crate::engine::NodeControl;
-use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_6};
 use crate::replica::error::{ForgetError, MaintenanceError};
 use crate::replica::report::status::{Figures, Status};
 use crate::replica::snapshot::{
@@ -84,7 +84,7 @@ pub(crate) struct FiguresRequest;
 
 impl Rpc for FiguresRequest {
     const KIND: u8 = 22;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = Figures;
 
     fn encode_reply(figures: &Figures) -> Result<Bytes, PeerError> {

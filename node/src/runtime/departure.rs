@@ -12,7 +12,7 @@ use super::Runtime;
 use crate::base::timeouts::STALL_TIMEOUT;
 use crate::cluster::configuration::{StopNotice, StopStage, StopStep};
 use crate::cluster::placement::RingEpoch;
-use crate::protocols::peers::{Jobs, Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{Jobs, Rpc, Serve, VERSION_6};
 use crate::replica::snapshot::SnapshotError;
 
 const TICK: Duration = Duration::from_millis(10);
@@ -218,7 +218,7 @@ impl Runtime {
 
 impl Rpc for StopNotice {
     const KIND: u8 = 140;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = Self;
 }
 

@@ -44,7 +44,6 @@ use crate::protocols::reads::{
     DifferenceRequest, ExportRequest, ListRequest, PositionsRequest, Prompt, PullRequest, ReadRequest,
     TransferQuery,
 };
-use crate::protocols::removal::VersionsRequest;
 use crate::protocols::routing::{
     AvailabilityQuery, AwaitHolders, CompressedAnnouncement, EnterReign, Heartbeat, Job, JobKind, JobResult,
     PassReceipts, ReignDigests, ReignEntries, ReignQuery, ReignVersions, RoutedReply, RoutedRequest, Seal,
@@ -120,7 +119,6 @@ impl Runtime {
             <Purge>::KIND => request.serve::<Purge>(&services.sync).await,
             Confirm::KIND => request.serve::<Confirm>(&services.progress).await,
             LastConfirmation::KIND => request.serve::<LastConfirmation>(&services.progress).await,
-            VersionsRequest::KIND => request.serve::<VersionsRequest>(&services.removal).await,
             WatchShortages::KIND => request.serve::<WatchShortages>(self).await,
             Settle::KIND => request.serve::<Settle>(self).await,
             DeliveryRequest::KIND => request.serve::<DeliveryRequest>(&services.progress).await,

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::Runtime;
 use crate::base::timeouts::SLOW_REPLY_TIMEOUT;
 use crate::cluster::gossip::MemberState;
-use crate::protocols::peers::{Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{Rpc, Serve, VERSION_6};
 use crate::replica::error::ForgetError;
 
 /// Maximum number of incarnations of one node in a forget request. A node normally knows only a few.
@@ -104,7 +104,7 @@ pub(crate) struct Forgotten {
 
 impl Rpc for Forgotten {
     const KIND: u8 = 10;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const MEMBERS_ONLY: bool = false;
     type Reply = ();
 }

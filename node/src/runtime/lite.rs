@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::Runtime;
 use crate::base::lite::is_lite;
 use crate::base::timeouts::LAG_LIMIT;
-use crate::protocols::peers::{Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{Rpc, Serve, VERSION_6};
 use crate::replica::state::limits::Shortage;
 
 const TICK: Duration = Duration::from_millis(10);
@@ -29,7 +29,7 @@ pub(crate) struct WatchShortages(Vec<Shortage>);
 
 impl Rpc for WatchShortages {
     const KIND: u8 = 179;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = Vec<Shortage>;
 }
 

@@ -10,7 +10,7 @@ use super::Runtime;
 use crate::base::timeouts::REPLY_TIMEOUT;
 use crate::cluster::configuration::{MAINTENANCE_LIMIT, Maintenance};
 use crate::cluster::gossip::MemberState;
-use crate::protocols::peers::{Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{Rpc, Serve, VERSION_6};
 use crate::replica::error::MaintenanceError;
 
 impl Runtime {
@@ -66,7 +66,7 @@ impl Runtime {
 
 impl Rpc for Maintenance {
     const KIND: u8 = 23;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = ();
 }
 

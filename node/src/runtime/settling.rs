@@ -21,7 +21,7 @@ use super::Runtime;
 use crate::base::timeouts::REPLY_TIMEOUT;
 use crate::cluster::gossip::MemberState;
 use crate::protocols::anti_entropy::Thoroughness;
-use crate::protocols::peers::{Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{Rpc, Serve, VERSION_6};
 use crate::replica::NEW_OWNER_GRACE;
 
 /// A node that was just filled applies the debts to other owners too. The wait outlasts that period, with a margin for
@@ -42,7 +42,7 @@ pub(crate) struct Settle;
 
 impl Rpc for Settle {
     const KIND: u8 = 121;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = bool;
 }
 

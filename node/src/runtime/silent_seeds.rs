@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::Runtime;
 use crate::base::timeouts::SLOW_REPLY_TIMEOUT;
 use crate::cluster::gossip::{SilentNode, WaitState};
-use crate::protocols::peers::{Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{Rpc, Serve, VERSION_6};
 use crate::replica::error::{ForgetError, NotReady};
 
 impl Runtime {
@@ -103,7 +103,7 @@ pub(crate) struct ForgetSeed(String);
 
 impl Rpc for ForgetSeed {
     const KIND: u8 = 211;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = ();
 }
 

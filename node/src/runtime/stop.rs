@@ -16,7 +16,7 @@ use crate::base::timeouts::{BRIEF_WAIT, LAG_LIMIT, QUICK_REPLY_TIMEOUT, SLOW_REP
 use crate::cluster::configuration::StopStage;
 use crate::cluster::gossip::Reported;
 use crate::protocols::anti_entropy::Thoroughness;
-use crate::protocols::peers::{Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{Rpc, Serve, VERSION_6};
 use crate::replica::error::NodeError;
 
 /// How long leaving waits for a peer to acknowledge more of what is queued for it.
@@ -409,7 +409,7 @@ pub(crate) struct Goodbye {
 
 impl Rpc for Goodbye {
     const KIND: u8 = 4;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const MEMBERS_ONLY: bool = false;
     type Reply = ();
 }
@@ -438,7 +438,7 @@ pub(crate) struct PausePops;
 
 impl Rpc for PausePops {
     const KIND: u8 = 48;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = bool;
 }
 

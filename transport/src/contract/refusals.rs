@@ -102,14 +102,14 @@ pub async fn the_previous_protocol_version_is_spoken(network: &impl Network) {
     .await;
 }
 
-/// A node running 0.4.0 or older receives upgrade advice and does not become a peer.
+/// A node running 0.5.0 or older receives upgrade advice and does not become a peer.
 pub async fn the_retired_protocol_version_is_refused_with_upgrade_advice(network: &impl Network) {
-    for (retired, first) in [(1, 0), (2, 3), (3, 6), (4, 9)] {
+    for (retired, first) in [(1, 0), (3, 3), (4, 6), (5, 9)] {
         let ours = start_as(network, first, "a", &speaking(PROTOCOL_VERSION)).await;
         let theirs = start_as(network, first + 1, "b", &speaking(retired)).await;
         let error = theirs.dial_error(&ours).await.to_string();
         assert!(
-            error.contains("b runs rumour 0.4.0 or older") && error.contains("to 0.5.0 first"),
+            error.contains("b runs rumour 0.5.0 or older") && error.contains("to 0.6.0 first"),
             "{error}"
         );
         assert_one_refusal(&ours, |refused| refused.wrong_version).await;

@@ -25,7 +25,7 @@ use crate::replica::waiters::{HOLD_STEP, Ticket, Visit, Visitor};
 pub(crate) struct ListOperation {
     pub(crate) key: Bytes,
     pub(crate) change: ListChange,
-    /// Ignored. The encoding of wire version 5 has a flag here.
+    /// Ignored. The encoding of wire version 6 has a flag here.
     pub(in crate::engine) unused: bool,
     /// The caller, if it waits. It travels in the job.
     #[serde(skip)]

@@ -13,7 +13,7 @@ use super::SyncService;
 use super::gate::{BACKLOG_PATIENCE, BACKLOG_WAIT_LIMIT};
 use super::turns::{PAUSE_MIN, pause_since};
 use crate::base::timeouts::{REPLY_TIMEOUT, SLOW_REPLY_TIMEOUT};
-use crate::protocols::peers::{Rpc, Serve, VERSION_5, actor_of};
+use crate::protocols::peers::{Rpc, Serve, VERSION_6, actor_of};
 
 /// A backlog that ends sooner than this is not announced.
 const NOTICE_DELAY: Duration = Duration::from_millis(100);
@@ -26,7 +26,7 @@ pub(crate) struct BacklogNotice(bool);
 
 impl Rpc for BacklogNotice {
     const KIND: u8 = 156;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = ();
 }
 

@@ -22,7 +22,7 @@ use super::turns::{PAUSE_MAX, PAUSE_MIN};
 use super::{SETTLED_AFTER, STALE, SyncService, SyncSession, merge_with};
 use crate::base::timeouts::SYNC_STALL_TIMEOUT;
 use crate::base::worker;
-use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5, actor_of, malformed, unavailable};
+use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_6, actor_of, malformed, unavailable};
 use crate::protocols::reads::{DifferenceRequest, PeerCopy, Positions, ReadKey};
 use crate::protocols::replication::LARGE_ENTRY_BYTES;
 use crate::replica::Replica;
@@ -74,7 +74,7 @@ pub(crate) struct OutlineRequest(Vec<Bytes>);
 
 impl Rpc for OutlineRequest {
     const KIND: u8 = 161;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const NEEDS_DATA: bool = true;
     type Reply = Vec<(Option<Positions>, Option<Outline>)>;
 }
@@ -85,7 +85,7 @@ pub(crate) struct SyncDifference(DifferenceRequest);
 
 impl Rpc for SyncDifference {
     const KIND: u8 = 162;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const NEEDS_DATA: bool = true;
     type Reply = PeerCopy<Difference>;
 }
@@ -96,7 +96,7 @@ pub(crate) struct PullDifference(Bytes);
 
 impl Rpc for PullDifference {
     const KIND: u8 = 163;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const NEEDS_DATA: bool = true;
     type Reply = Option<Pulled>;
 }

@@ -6,7 +6,7 @@ use rumour_crdt::{ActorId, Entry, Hlc, Stamp};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::configuration::Common;
-use crate::protocols::peers::{Rpc, VERSION_5};
+use crate::protocols::peers::{Rpc, VERSION_6};
 use crate::replica::progress::{Capacity, CollectedKey, Confirmed, Debt, OwnerTable};
 use crate::replica::store::VersionItem;
 
@@ -46,7 +46,7 @@ impl SyncRequest {
 
 impl Rpc for SyncRequest {
     const KIND: u8 = 3;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const NEEDS_DATA: bool = true;
     type Reply = SyncReply;
 }
@@ -79,7 +79,7 @@ pub(crate) enum SyncReply {
         refused: Option<Hlc>,
         gone: Vec<CollectedKey>,
         handed: Vec<Position>,
-        /// Always zeros. The encoding of wire version 5 has these bytes.
+        /// Always zeros. The encoding of wire version 6 has these bytes.
         unused: [u8; 2],
     },
     /// Acknowledges the end of the session.
@@ -136,7 +136,7 @@ pub(crate) struct Settlement {
 
 impl Rpc for Settlement {
     const KIND: u8 = 29;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const NEEDS_DATA: bool = true;
     type Reply = Self;
 }
@@ -154,7 +154,7 @@ pub(crate) struct Purge<D = Debt> {
 /// The reply is the receiver's clock once it has applied the purge.
 impl<D: Serialize> Rpc for Purge<D> {
     const KIND: u8 = 30;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = Hlc;
 }
 
@@ -169,6 +169,6 @@ pub(crate) struct DebtOffer {
 /// The reply is the receiver's clock, or `None` if it needs the [`Purge`].
 impl Rpc for DebtOffer {
     const KIND: u8 = 122;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = Option<Hlc>;
 }

@@ -35,7 +35,6 @@ mod settlement;
 mod side;
 mod sizing;
 mod turns;
-mod version_5;
 
 use std::time::Duration;
 

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::SyncService;
 use crate::base::consistency::Shortfalls;
 use crate::cluster::configuration::ReroutedWrite;
-use crate::protocols::peers::{Rpc, Serve, VERSION_5, unavailable};
+use crate::protocols::peers::{Rpc, Serve, VERSION_6, unavailable};
 use crate::replica::outbox::AckTracker;
 
 const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
@@ -31,7 +31,7 @@ pub(crate) struct IncludeWrite {
 
 impl Rpc for IncludeWrite {
     const KIND: u8 = 141;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = bool;
 }
 

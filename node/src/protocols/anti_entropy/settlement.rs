@@ -10,7 +10,8 @@ use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use tokio::time::{Instant, sleep};
 
 use super::messages::Stage;
-use super::{DebtOffer, Purge, Settlement, SyncService, version_5};
+use super::{DebtOffer, Purge, Settlement, SyncService};
+use crate::base::lite::is_lite;
 use crate::base::timeouts::{ACK_TIMEOUT, LAG_LIMIT, SYNC_STALL_TIMEOUT};
 use crate::base::worker;
 use crate::cluster::slot::SLOTS;
@@ -126,7 +127,8 @@ impl SyncService {
             let reviewed = store.progress().last_report_at().min(later(until, RECHECK_INTERVAL));
             store.review_evictions(self.replica.clock.send_time(), Some((owner, until.max(reviewed))));
         }
-        if !version_5::keeps_debts(peer) {
+        // A worker keeps no debts.
+        if is_lite(peer.info().incarnation) {
             return Ok(());
         }
         let handovers = store.progress().poll_handovers(owner, stage != Stage::Routine);

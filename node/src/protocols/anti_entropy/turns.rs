@@ -15,7 +15,7 @@ use super::{SyncService, Thoroughness};
 use crate::base::counters::Counter;
 use crate::base::lock_order::{Mutex, MutexGuard};
 use crate::base::timeouts::{QUICK_REPLY_TIMEOUT, SYNC_STALL_TIMEOUT};
-use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5, actor_of, unavailable};
+use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_6, actor_of, unavailable};
 use crate::protocols::reads::is_transferring;
 
 /// The reason why a session ends that should have waited.
@@ -64,7 +64,7 @@ impl TurnReply {
 
 impl Rpc for TurnQuery {
     const KIND: u8 = 155;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const NEEDS_DATA: bool = true;
     type Reply = TurnReply;
 }

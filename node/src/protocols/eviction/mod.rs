@@ -14,7 +14,7 @@ use super::anti_entropy::SyncService;
 use super::progress::ProgressService;
 use crate::base::timeouts::REPLY_TIMEOUT;
 use crate::base::worker;
-use crate::protocols::peers::{Jobs, Peers, Rpc, Serve, VERSION_5, actor_of};
+use crate::protocols::peers::{Jobs, Peers, Rpc, Serve, VERSION_6, actor_of};
 use crate::replica::Replica;
 use crate::replica::store::{Hint, HotKeys};
 pub(crate) use task::EvictionHost;
@@ -25,7 +25,7 @@ pub(crate) struct ReadHints(Vec<Hint>);
 
 impl Rpc for ReadHints {
     const KIND: u8 = 28;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = Vec<Position>;
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct HotKeysRequest(pub(crate) u64);
 
 impl Rpc for HotKeysRequest {
     const KIND: u8 = 21;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = Vec<Bytes>;
 }
 

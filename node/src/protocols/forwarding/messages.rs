@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::payload::Payload;
 use crate::base::traces::TraceParent;
-use crate::protocols::peers::{Rpc, VERSION_5};
+use crate::protocols::peers::{Rpc, VERSION_6};
 
 /// What the commands of a request are, and how they are encoded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,7 +45,7 @@ pub(crate) struct Execute {
 
 impl Rpc for Execute {
     const KIND: u8 = 142;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const NEEDS_DATA: bool = true;
     const STREAMED: bool = true;
     const SPAN: &'static str = "forward";
@@ -89,7 +89,7 @@ pub(crate) struct AwaitDelivery(pub(super) u64);
 
 impl Rpc for AwaitDelivery {
     const KIND: u8 = 143;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = bool;
 }
 
@@ -99,7 +99,7 @@ pub(crate) struct HasMerged(pub(crate) Vec<(ActorId, Hlc)>);
 
 impl Rpc for HasMerged {
     const KIND: u8 = 75;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = bool;
 }
 
@@ -109,6 +109,6 @@ pub(crate) struct AwaitReplication;
 
 impl Rpc for AwaitReplication {
     const KIND: u8 = 71;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = ();
 }

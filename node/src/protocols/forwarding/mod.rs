@@ -17,7 +17,6 @@ mod rounds;
 mod sender;
 mod turns;
 mod updated_slots;
-mod version_5;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

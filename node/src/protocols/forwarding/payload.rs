@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::ForwardingService;
 use crate::base::timeouts::STALL_TIMEOUT;
-use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5, unavailable};
+use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_6, unavailable};
 use crate::replica::state::limits::VALUE_BYTES_MAX;
 
 /// The maximum size of the payloads that one message carries inline.
@@ -37,7 +37,7 @@ pub(crate) enum Payload {
     Inline(Bytes),
     /// The sender keeps the bytes under this number.
     Kept(u64),
-    /// The recipient has received all bytes under this number. Since wire version 5.
+    /// The recipient has received all bytes under this number.
     Uploaded(u64),
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct PayloadPart(u64);
 
 impl Rpc for PayloadPart {
     const KIND: u8 = 41;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     // A node rolls back before it reports its cluster.
     const MEMBERS_ONLY: bool = false;
     type Reply = (Bytes, bool);
@@ -63,7 +63,7 @@ pub(crate) struct UploadPart {
 
 impl Rpc for UploadPart {
     const KIND: u8 = 150;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = ();
 }
 
@@ -73,7 +73,7 @@ pub(crate) struct KeepPayload(PayloadId);
 
 impl Rpc for KeepPayload {
     const KIND: u8 = 151;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const MEMBERS_ONLY: bool = false;
     type Reply = ();
 }

@@ -47,7 +47,6 @@ impl ForwardingService {
             let earlier = earlier.unwrap_or_else(|| self.links.lock().turns.on(forwarded.slots()));
             earlier.wait().await;
         }
-        self.await_cascades_of_version_5(forwarded).await;
     }
 
     async fn retry(self: &Arc<Self>, forwarded: &mut ForwardedCommands, work: Work, deadline: Instant) {

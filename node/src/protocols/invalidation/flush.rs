@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::InvalidationService;
 use crate::base::consistency::{Consistency, Tally};
-use crate::protocols::peers::{Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{Rpc, Serve, VERSION_6};
 use crate::replica::error::CacheError;
 
 /// The sender's flush watermark. The reply says whether the receiver has applied it.
@@ -19,7 +19,7 @@ pub(crate) struct ConfirmFlush(Stamp);
 
 impl Rpc for ConfirmFlush {
     const KIND: u8 = 178;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = bool;
 }
 

@@ -24,7 +24,7 @@ use crate::base::fault_points::Limit;
 use crate::base::lock_order::Mutex;
 use crate::base::timeouts::{BRIEF_WAIT, QUICK_REPLY_TIMEOUT, REPLY_TIMEOUT};
 use crate::cluster::configuration::ConfigProgress;
-use crate::protocols::peers::{PeerError, Peers, Rpc, Serve, VERSION_5, unavailable};
+use crate::protocols::peers::{PeerError, Peers, Rpc, Serve, VERSION_6, unavailable};
 use crate::replica::Replica;
 use crate::replica::error::CacheError;
 use crate::replica::store::invalidations::{Invalidation, SendSchedule};
@@ -63,7 +63,7 @@ pub(crate) struct InvalidationAck {
 
 impl Rpc for Invalidated {
     const KIND: u8 = 14;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = InvalidationAck;
 }
 

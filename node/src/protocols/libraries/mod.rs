@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::lock_order::{RwLock, rank};
 use crate::base::timeouts::REPLY_TIMEOUT;
-use crate::protocols::peers::{Jobs, PeerError, Peers, Rpc, Serve, VERSION_5, unavailable};
+use crate::protocols::peers::{Jobs, PeerError, Peers, Rpc, Serve, VERSION_6, unavailable};
 use crate::replica::error::CacheError;
 pub(crate) use catalog::{Catalog, Library, Policy};
 use catalog::{Refusal, Summary};
@@ -40,7 +40,7 @@ pub(crate) struct LibraryExchange {
 
 impl Rpc for LibraryExchange {
     const KIND: u8 = 101;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = Self;
 }
 

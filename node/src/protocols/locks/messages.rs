@@ -7,7 +7,7 @@ use crate::cluster::lock_group::command::{Answer, Applied, Batch, Query};
 use crate::cluster::lock_group::recovery::Sealed;
 use crate::cluster::lock_group::{LeaseRange, Readings};
 use crate::cluster::placement::HeritageId;
-use crate::protocols::peers::{Rpc, VERSION_5};
+use crate::protocols::peers::{Rpc, VERSION_6};
 
 /// A request for one incarnation in one generation of the group.
 #[derive(Debug, Serialize, Deserialize)]
@@ -19,7 +19,7 @@ pub(crate) struct GroupRequest {
 
 impl Rpc for GroupRequest {
     const KIND: u8 = 36;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     // Only nodes of this cluster know the group's number. `Ask::Found` has its own check.
     const MEMBERS_ONLY: bool = false;
     type Reply = Reply;

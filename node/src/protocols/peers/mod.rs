@@ -28,9 +28,9 @@ use crate::replica::Replica;
 pub(crate) use jobs::Jobs;
 #[cfg(fuzzing)]
 pub(crate) use rpc::Traced;
-pub(crate) use rpc::{Incoming, PeerError, Probe, Rpc, Serve, VERSION_5, VERSION_6, malformed, unavailable};
+pub(crate) use rpc::{Incoming, PeerError, Probe, Rpc, Serve, VERSION_6, malformed, unavailable};
 
-const _: () = assert!(rumour_transport::PROTOCOL_VERSION - 1 == VERSION_5, "retire the oldest wire version");
+const _: () = assert!(rumour_transport::PROTOCOL_VERSION - 1 == VERSION_6, "retire the oldest wire version");
 
 /// What every service needs in order to talk to peers.
 pub(crate) struct Peers {

@@ -17,9 +17,7 @@ use super::Peers;
 use crate::base::fault_points::FaultPoint;
 use crate::base::traces::{MessageSpans, SpanKind, TraceParent};
 
-/// The wire version of release 0.5.0, and the oldest that this node speaks.
-pub(crate) const VERSION_5: u16 = 5;
-/// The wire version of release 0.6.0.
+/// The wire version of release 0.6.0, and the oldest that this node speaks.
 pub(crate) const VERSION_6: u16 = 6;
 /// The kind of a [`Traced`] request.
 const TRACED: u8 = 24;
@@ -166,7 +164,7 @@ pub(crate) struct Probe;
 
 impl Rpc for Probe {
     const KIND: u8 = 2;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const MEMBERS_ONLY: bool = false;
     type Reply = ();
 }

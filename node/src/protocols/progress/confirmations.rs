@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::ProgressService;
 use crate::base::timeouts::{BRIEF_WAIT, REPLY_TIMEOUT};
-use crate::protocols::peers::{Rpc, Serve, VERSION_5, actor_of, unavailable};
+use crate::protocols::peers::{Rpc, Serve, VERSION_6, actor_of, unavailable};
 use crate::replica::progress::Confirmed;
 
 /// How long a stopping node waits for each of its last acknowledgements and the replies to its last report.
@@ -24,7 +24,7 @@ pub(crate) struct Confirm(Hlc);
 
 impl Rpc for Confirm {
     const KIND: u8 = 27;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = Confirmation;
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct LastConfirmation(Confirmation);
 
 impl Rpc for LastConfirmation {
     const KIND: u8 = 120;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = ();
 }
 

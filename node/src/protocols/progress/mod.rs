@@ -13,7 +13,7 @@ use crate::base::lite::is_lite;
 use crate::base::timeouts::SLOW_REPLY_TIMEOUT;
 use crate::cluster::placement::Lineage;
 use crate::protocols::invalidation::InvalidationService;
-use crate::protocols::peers::{Jobs, PeerError, Peers, Rpc, Serve, VERSION_5, actor_of};
+use crate::protocols::peers::{Jobs, PeerError, Peers, Rpc, Serve, VERSION_6, actor_of};
 use crate::replica::Replica;
 use crate::replica::progress::{DeliveryReport, DeliveryRequest, Layer, later};
 use crate::replica::store::Evictable;
@@ -24,7 +24,7 @@ const LATE_REPORTS_LIMIT: usize = 3;
 
 impl Rpc for DeliveryRequest {
     const KIND: u8 = 51;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = DeliveryReport;
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct MergedRequest(Option<Lineage>, Evictable);
 /// if the receiver may have evicted keys that the sender would take for deleted.
 impl Rpc for MergedRequest {
     const KIND: u8 = 52;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const NEEDS_DATA: bool = true;
     type Reply = (Hlc, Vec<Layer>);
 }

@@ -14,7 +14,7 @@ use super::log::{MessageBatch, Published};
 use super::senders::ReceiveProgress;
 use super::{Audience, PubSubService, PublishedMessage};
 use crate::base::timeouts::STALL_TIMEOUT;
-use crate::protocols::peers::{Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{Rpc, Serve, VERSION_6};
 
 /// The size above which a batch yields to small requests, and times out only if it makes no progress.
 const BULK_BYTES: usize = 64 * 1024;
@@ -37,7 +37,7 @@ pub(crate) struct Broadcast {
 
 impl Rpc for Broadcast {
     const KIND: u8 = 43;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = Vec<u32>;
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct Received(Vec<ReceiveProgress>);
 
 impl Rpc for Received {
     const KIND: u8 = 46;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = ();
 }
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{PubSubService, Topic};
 use crate::base::timeouts::QUICK_REPLY_TIMEOUT;
-use crate::protocols::peers::{Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{Rpc, Serve, VERSION_6};
 
 /// Asks for names that have subscribers. The reply has each with its number of subscribers.
 #[derive(Debug, Serialize, Deserialize)]
@@ -21,7 +21,7 @@ pub(crate) enum Census {
 
 impl Rpc for Census {
     const KIND: u8 = 44;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = BTreeMap<Bytes, u64>;
 }
 

@@ -12,7 +12,7 @@ use super::{Audience, PubSubService, PublishedMessage};
 use crate::base::database::{DATABASES, database_of, name_of};
 use crate::base::keyspace_events::KeyspaceEvents;
 use crate::base::timeouts::REPLY_TIMEOUT;
-use crate::protocols::peers::{Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{Rpc, Serve, VERSION_6};
 
 /// Returns the messages for an event of a class, as far as the setting asks for them.
 pub(crate) fn notifications<'a>(
@@ -46,7 +46,7 @@ pub(crate) struct EventSetting {
 
 impl Rpc for EventSetting {
     const KIND: u8 = 45;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = ();
 }
 

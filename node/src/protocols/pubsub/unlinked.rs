@@ -61,7 +61,6 @@ impl PubSubService {
             return;
         }
         let mut witnesses = self.peers.met_owners();
-        witnesses.retain(ReceivedQuery::is_supported_by);
         let Some(index) = turn.checked_rem(witnesses.len()) else { return };
         let witness = witnesses.swap_remove(index);
         let query = ReceivedQuery(unlinked.iter().map(|peer| peer.incarnation).collect());

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::positions::Positions;
 use crate::cluster::configuration::ConfigProgress;
-use crate::protocols::peers::{Rpc, VERSION_5};
+use crate::protocols::peers::{Rpc, VERSION_6};
 use crate::replica::progress::Doubt;
 
 /// A request for keys that the sender has evicted, or that it reads from other owners.
@@ -22,7 +22,7 @@ pub(crate) struct ReadRequest {
 
 impl Rpc for ReadRequest {
     const KIND: u8 = 26;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const NEEDS_DATA: bool = true;
     const STREAMED: bool = true;
     type Reply = ReadReply;
@@ -50,7 +50,7 @@ pub(crate) struct PositionsRequest {
 
 impl Rpc for PositionsRequest {
     const KIND: u8 = 60;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const NEEDS_DATA: bool = true;
     const STREAMED: bool = true;
     type Reply = PositionsReply;

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{KEYS_LIMIT, ReadKey, ReadService, TRANSFER_GRACE, is_transferring};
 use crate::base::timeouts::REPLY_TIMEOUT;
-use crate::protocols::peers::{Rpc, Serve, VERSION_5, unavailable};
+use crate::protocols::peers::{Rpc, Serve, VERSION_6, unavailable};
 use crate::replica::config::Tuning;
 use crate::replica::outbox::AckTracker;
 
@@ -49,7 +49,7 @@ pub(crate) struct TransferState {
 
 impl Rpc for TransferQuery {
     const KIND: u8 = 152;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = TransferState;
 }
 

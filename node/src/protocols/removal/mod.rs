@@ -2,7 +2,6 @@
 //! what may go.
 
 mod spent_shares;
-mod version_5;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +20,6 @@ use crate::replica::Replica;
 use crate::replica::report::events::Event;
 use crate::replica::state::removal::{Members, ProgressRound};
 use crate::replica::store::Pressure;
-pub(crate) use version_5::VersionsRequest;
 
 /// The time between two rounds: usually, when tombstones may soon need their room, and when they do.
 const TICK: Duration = Duration::from_millis(500);
@@ -79,7 +77,7 @@ impl RemovalService {
                 self.tombstones_limit,
                 Instant::now(),
             );
-            self.replica.store.set_may_drop_shares(self.replica.remover().data_holders().is_some());
+            self.replica.store.set_may_drop_shares(self.replica.remover().knows_data_holders());
             self.progress.poll(&peers, PollReason::Removal { is_waiting: round.is_waiting });
             if round.needs_repairs {
                 self.repair_for_removal(&peers, round.pressure, &mut synced);

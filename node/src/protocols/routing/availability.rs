@@ -16,7 +16,7 @@ use crate::base::lite::is_lite;
 use crate::base::route::Route;
 use crate::base::timeouts::{LAG_LIMIT, SILENCE_LIMIT};
 use crate::cluster::slot::SLOTS;
-use crate::protocols::peers::{Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{Rpc, Serve, VERSION_6};
 use crate::protocols::reads::is_transferring;
 use crate::replica::error::NotReady;
 
@@ -33,7 +33,7 @@ pub(crate) struct AvailabilityQuery {
 
 impl Rpc for AvailabilityQuery {
     const KIND: u8 = 214;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = bool;
 }
 

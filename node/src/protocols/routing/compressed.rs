@@ -15,7 +15,7 @@ use super::RoutingService;
 use super::election::Announcement;
 use super::primaries::CandidacyExtension;
 use crate::base::timeouts::SILENCE_LIMIT;
-use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5, malformed};
+use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_6, malformed};
 
 const ZSTD_LEVEL: i32 = 1;
 /// Maximum size after decompression. It has room for 400 distant candidates.
@@ -30,7 +30,7 @@ pub(crate) struct CompressedAnnouncement {
 
 impl Rpc for CompressedAnnouncement {
     const KIND: u8 = 164;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = Self;
 }
 

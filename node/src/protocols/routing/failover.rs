@@ -13,7 +13,7 @@ use super::primaries::Heartbeat;
 use super::{MoveError, RoutingService};
 use crate::base::timeouts::LAG_LIMIT;
 use crate::cluster::configuration::Voters;
-use crate::protocols::peers::{PeerError, Probe, Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{PeerError, Probe, Rpc, Serve, VERSION_6};
 use crate::replica::clock::PAUSE_MS;
 
 /// The pause between two probes of one member. A tick may add to it.
@@ -36,7 +36,7 @@ pub(crate) struct PrimaryView {
 
 impl Rpc for Heartbeat {
     const KIND: u8 = 82;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = bool;
 }
 

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::slot_set::SlotSet;
-use crate::protocols::peers::{Rpc, VERSION_5};
+use crate::protocols::peers::{Rpc, VERSION_6};
 
 /// The recipient replies once `members` other members hold its writes to `slots`, or after `patience_ms`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -15,6 +15,6 @@ pub(crate) struct AwaitHolders {
 
 impl Rpc for AwaitHolders {
     const KIND: u8 = 47;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = u32;
 }

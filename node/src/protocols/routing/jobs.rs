@@ -16,7 +16,7 @@ use super::{Capability, RoutingService, TermGuard};
 use crate::base::consistency::Consistency;
 use crate::base::timeouts::{QUICK_REPLY_TIMEOUT, SILENCE_LIMIT, STALL_TIMEOUT, SYNC_STALL_TIMEOUT};
 use crate::protocols::forwarding::{INLINE_BYTES_LIMIT, LARGE_BYTES, Payload};
-use crate::protocols::peers::{Probe, Rpc, VERSION_5, malformed, unavailable};
+use crate::protocols::peers::{Probe, Rpc, VERSION_6, malformed, unavailable};
 use crate::protocols::reads::is_transferring;
 use crate::replica::Version;
 use crate::replica::waiters::Ticket;
@@ -138,7 +138,7 @@ pub(crate) struct RoutedReply {
 
 impl Rpc for RoutedRequest {
     const KIND: u8 = 40;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const NEEDS_DATA: bool = true;
     const STREAMED: bool = true;
     type Reply = RoutedReply;

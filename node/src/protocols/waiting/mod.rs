@@ -18,7 +18,7 @@ use super::routing::{Primary, RoutingService};
 use crate::base::lock_order::{Mutex, rank};
 use crate::base::timeouts::LAG_LIMIT;
 use crate::cluster::slot::slot_of;
-use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_6};
 use crate::replica::waiters::{HOLD_STEP, Queues, Ticket, hold_step};
 
 /// The interval at which waiters follow a new primary, and late turns end.
@@ -37,7 +37,7 @@ const STOP_PAUSE: Duration = Duration::from_secs(2);
 
 impl Rpc for WaiterReport {
     const KIND: u8 = 105;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = BTreeSet<u64>;
 }
 

@@ -54,7 +54,7 @@ pub(crate) enum LoadOutcome {
 
 impl LoadOutcome {
     /// Returns the outcome of a load whose value can be neither cached nor sent to the waiters. It is a failure
-    /// with a fixed reason, because nodes of wire version 5 would refuse a new variant.
+    /// with a fixed reason, because nodes of wire version 6 would refuse a new variant.
     pub(crate) fn unstorable(problem: impl Display) -> Self {
         Self::Failed(format!("{UNSTORABLE}{problem}"))
     }

@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::agreement::{Reply, Request};
 use crate::cluster::configuration::{Candidacy, ClusterState, LeaseRequest};
-use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5, malformed, unavailable};
+use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_6, malformed, unavailable};
 use crate::runtime::Runtime;
 
 impl Rpc for ClusterState {
     const KIND: u8 = 32;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const MEMBERS_ONLY: bool = false;
     type Reply = Self;
 }
@@ -36,7 +36,7 @@ impl Serve<ClusterState> for Runtime {
 
 impl Rpc for Request {
     const KIND: u8 = 8;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const MEMBERS_ONLY: bool = false;
     const NEEDS_DATA: bool = true;
     type Reply = Reply;
@@ -54,7 +54,7 @@ impl Serve<Request> for Runtime {
 /// The reply says whether the receiver consents.
 impl Rpc for Candidacy {
     const KIND: u8 = 9;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const MEMBERS_ONLY: bool = false;
     const NEEDS_DATA: bool = true;
     type Reply = bool;
@@ -72,7 +72,7 @@ impl Serve<Candidacy> for Runtime {
 /// The reply says whether the lease is granted.
 impl Rpc for LeaseRequest {
     const KIND: u8 = 33;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const MEMBERS_ONLY: bool = false;
     type Reply = bool;
 }
@@ -89,7 +89,7 @@ pub(crate) struct AsksForAll;
 
 impl Rpc for AsksForAll {
     const KIND: u8 = 100;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = bool;
 }
 

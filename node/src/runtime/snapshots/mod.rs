@@ -34,7 +34,7 @@ use super::Runtime;
 use crate::base::lock_order::{Mutex, rank};
 use crate::base::timeouts::STALL_TIMEOUT;
 use crate::protocols::Services;
-use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_6};
 use crate::replica::Replica;
 use crate::replica::config::Config;
 use crate::replica::error::{CacheError, NodeError};
@@ -318,7 +318,7 @@ async fn ask(peer: &Peer, request: &Request) -> Outcome<Reply> {
 
 impl Rpc for Request {
     const KIND: u8 = 20;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = Outcome<Reply>;
 }
 

@@ -1,7 +1,7 @@
 //! Calls: the operations of the handles as data, so that they can run where their key is.
 //!
 //! A call runs at the key's primary if it is routed, at an owner if this node does not serve the key, and otherwise
-//! here. It is encoded only if it leaves this node. The encoding is part of wire version 5.
+//! here. It is encoded only if it leaves this node. The encoding is part of wire version 6.
 
 mod execution;
 mod query;

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::Types;
 use crate::cluster::lock_group::command::Command;
 use crate::cluster::placement::LogPosition;
-use crate::protocols::peers::{Rpc, VERSION_5};
+use crate::protocols::peers::{Rpc, VERSION_6};
 
 /// A message for one incarnation in one generation of the group.
 #[derive(Debug, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub(crate) struct RaftRequest {
 
 impl Rpc for RaftRequest {
     const KIND: u8 = 35;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     // Only nodes of this cluster know the group's number.
     const MEMBERS_ONLY: bool = false;
     type Reply = Response;

@@ -22,7 +22,7 @@ use super::ReadService;
 use crate::base::database::{JOURNAL, database_of};
 use crate::cluster::gossip::MemberState;
 use crate::cluster::slot::SLOTS;
-use crate::protocols::peers::{Rpc, Serve, VERSION_5, malformed};
+use crate::protocols::peers::{Rpc, Serve, VERSION_6, malformed};
 use crate::replica::Replica;
 use crate::replica::store::{Copies, Found, VersionItem};
 pub(crate) use pages::ExportPage;
@@ -47,7 +47,7 @@ pub(crate) struct ExportRequest {
 
 impl Rpc for ExportRequest {
     const KIND: u8 = 110;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const NEEDS_DATA: bool = true;
     type Reply = ExportReply;
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::Positions;
 use super::compare::snapshot;
 use crate::base::worker;
-use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5, unavailable};
+use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_6, unavailable};
 use crate::protocols::reads::ReadService;
 use crate::protocols::reads::respond::await_units;
 
@@ -27,7 +27,7 @@ pub(crate) struct DifferenceRequest {
 
 impl Rpc for DifferenceRequest {
     const KIND: u8 = 160;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const NEEDS_DATA: bool = true;
     type Reply = PeerCopy<Difference>;
 }

@@ -25,7 +25,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{ReadKey, ReadService};
 use crate::base::timeouts::{BRIEF_WAIT, REPLY_TIMEOUT};
 use crate::cluster::gossip::MemberState;
-use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5, actor_of};
+use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_6, actor_of};
 use crate::replica::Replica;
 use crate::replica::store::LargeKey;
 use crate::replica::store::compared_keys::KeyComparison;
@@ -64,7 +64,7 @@ pub(crate) struct Prompt {
 
 impl Rpc for Prompt {
     const KIND: u8 = 61;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = ();
 }
 

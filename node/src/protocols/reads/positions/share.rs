@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::base::consistency::Consistency;
 use crate::base::timeouts::REPLY_TIMEOUT;
 use crate::cluster::configuration::ConfigProgress;
-use crate::protocols::peers::{Rpc, Serve, VERSION_5, unavailable};
+use crate::protocols::peers::{Rpc, Serve, VERSION_6, unavailable};
 use crate::protocols::reads::{ReadKey, ReadKeys, ReadService, Wanted};
 use crate::replica::store::Pinned;
 
@@ -26,7 +26,7 @@ pub(crate) struct PullRequest {
 
 impl Rpc for PullRequest {
     const KIND: u8 = 63;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const NEEDS_DATA: bool = true;
     const STREAMED: bool = true;
     type Reply = ConfigProgress;

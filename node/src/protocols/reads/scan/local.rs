@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 use super::listing::{Listing, ServedSlots};
 use crate::base::database::DATABASES;
 use crate::base::worker;
-use crate::protocols::peers::{Rpc, Serve, VERSION_5, malformed};
+use crate::protocols::peers::{Rpc, Serve, VERSION_6, malformed};
 use crate::protocols::reads::ReadService;
 use crate::protocols::reads::export::entries_at;
 use crate::replica::store::disk::READ_TIMEOUT;
@@ -48,7 +48,7 @@ pub(crate) struct ListRequest(pub(super) KeySelection);
 
 impl Rpc for ListRequest {
     const KIND: u8 = 135;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const NEEDS_DATA: bool = true;
     type Reply = Listing;
 }

@@ -1,4 +1,4 @@
-//! Sends frames that may take longer than the message age limit, since wire version 5.
+//! Sends frames that may take longer than the message age limit.
 //!
 //! The sender delays the removal of tombstones until such a frame is acknowledged, and so may give it a new clock when
 //! the receiver is ready to merge it. It sends nothing behind the frame, which would age meanwhile.

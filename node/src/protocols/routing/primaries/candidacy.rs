@@ -26,7 +26,7 @@ pub(crate) struct PrimaryCandidacy {
     side: Side,
     /// Whether the node claims slots. The recipient then delivers its queued writes before it replies.
     pub(crate) is_claim: bool,
-    /// Always 1. The encoding of wire version 5 has this byte.
+    /// Always 1. The encoding of wire version 6 has this byte.
     option_tag: u8,
     partition: Partition,
     /// Whether any node has needed a primary.
@@ -49,8 +49,8 @@ pub(crate) struct CandidacyExtension {
     appointment: Appointment,
     /// The connected members that the node finds slow.
     pub(super) slow: BTreeSet<NodeId>,
-    /// Always empty. Release 0.5.0 lists its peers of 0.4.0 here.
-    old_peers: BTreeSet<NodeId>,
+    /// Always empty. The encoding of wire version 6 has this set.
+    unused: BTreeSet<NodeId>,
 }
 
 /// A candidate that is known only through another member.
@@ -101,7 +101,7 @@ impl Primaries {
             extension: CandidacyExtension {
                 appointment: self.appointment.clone(),
                 slow: self.slow.clone(),
-                old_peers: BTreeSet::new(),
+                unused: BTreeSet::new(),
             },
         }
     }

@@ -22,7 +22,7 @@ use crate::base::lock_order::Mutex;
 use crate::base::timeouts::SILENCE_LIMIT;
 use crate::cluster::slot_set::SlotSet;
 use crate::protocols::anti_entropy::Thoroughness;
-use crate::protocols::peers::{Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{Rpc, Serve, VERSION_6};
 use crate::replica::Replica;
 
 /// The maximum size of a receipt's replies. A batch ends at 64 KiB, so any reply of that size fits behind the others.
@@ -39,7 +39,7 @@ pub(crate) struct PassReceipts;
 
 impl Rpc for PassReceipts {
     const KIND: u8 = 90;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     type Reply = PassedReceipts;
 }
 

@@ -31,7 +31,7 @@ use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::base::timeouts::STALL_TIMEOUT;
 use crate::cluster::gossip::MemberState;
-use crate::protocols::peers::{Jobs, PeerError, Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{Jobs, PeerError, Rpc, Serve, VERSION_6};
 use crate::replica::store::WriteOrigins;
 use crate::replica::{Replica, Rollback};
 pub(crate) use rollback::{ReignDigests, ReignEntries, ReignVersions};
@@ -81,7 +81,7 @@ pub(crate) struct ReignQuery;
 
 impl Rpc for ReignQuery {
     const KIND: u8 = 200;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const MEMBERS_ONLY: bool = false;
     type Reply = ReignStatus;
 }

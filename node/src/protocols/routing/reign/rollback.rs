@@ -22,7 +22,7 @@ use crate::base::worker;
 use crate::cluster::slot::SLOTS;
 use crate::cluster::slot_set::SlotSet;
 use crate::protocols::forwarding::{INLINE_BYTES_LIMIT, Payload};
-use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5, unavailable};
+use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_6, unavailable};
 use crate::replica::Rollback;
 use crate::replica::store::{
     Copies, Found, Store, VersionItem, WriteOrigins as _, compare_versions, version_page,
@@ -47,7 +47,7 @@ pub(crate) struct Digests {
 
 impl Rpc for ReignDigests {
     const KIND: u8 = 203;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const MEMBERS_ONLY: bool = false;
     type Reply = Digests;
 }
@@ -62,7 +62,7 @@ pub(crate) struct ReignVersions {
 
 impl Rpc for ReignVersions {
     const KIND: u8 = 204;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const MEMBERS_ONLY: bool = false;
     type Reply = (Vec<VersionItem>, Option<Position>);
 }
@@ -76,7 +76,7 @@ pub(crate) struct ReignEntries {
 
 impl Rpc for ReignEntries {
     const KIND: u8 = 205;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const MEMBERS_ONLY: bool = false;
     type Reply = (usize, Payload);
 }

@@ -20,7 +20,7 @@ use super::{RETRY_PAUSE, RoutingService, incarnations_of};
 use crate::base::lite::is_lite;
 use crate::base::timeouts::{LAG_LIMIT, STALL_TIMEOUT};
 use crate::protocols::anti_entropy::Thoroughness;
-use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5, unavailable};
+use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_6, unavailable};
 
 /// How long a step waits for the remaining members, beyond twice the time that a majority has taken.
 const MEMBER_PATIENCE: Duration = LAG_LIMIT.saturating_mul(3);
@@ -45,7 +45,7 @@ pub(crate) struct SealedData {
 
 impl Rpc for Seal {
     const KIND: u8 = 201;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     // The receiver checks that it has admitted the sender, whose cluster state may still be under way.
     const MEMBERS_ONLY: bool = false;
     type Reply = SealedData;
@@ -57,7 +57,7 @@ pub(crate) struct EnterReign(ReignId);
 
 impl Rpc for EnterReign {
     const KIND: u8 = 202;
-    const SINCE: u16 = VERSION_5;
+    const SINCE: u16 = VERSION_6;
     const MEMBERS_ONLY: bool = false;
     type Reply = ();
 }

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn filter_is_encoded_as_in_wire_version_5() {
+    fn filter_is_encoded_as_in_wire_version_6() {
         let filter = filter_of(0..300);
         let exact = std::collections::BTreeMap::<u64, EvictedWrite>::new();
         let encoded = codec::encode(&filter).unwrap();

@@ -67,7 +67,7 @@ pub(crate) struct Removals {
 struct State {
     marks: Marks,
     coverage: WriterCoverage,
-    /// See [`Remover::data_holders`].
+    /// The other incarnations that may hold data, or `None` until this node has reached its cluster.
     members: Option<Vec<ActorId>>,
     /// Whether a sweep of spent shares waits for the members.
     is_sweeping: bool,

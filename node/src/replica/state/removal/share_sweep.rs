@@ -51,9 +51,9 @@ impl State {
 }
 
 impl Remover<'_> {
-    /// Returns the other incarnations that may hold data, or `None` until this node has reached its cluster.
-    pub(crate) fn data_holders(&self) -> Option<Vec<ActorId>> {
-        self.removals.state.lock().members.clone()
+    /// Returns whether this node has reached its cluster, and so knows which other incarnations may hold data.
+    pub(crate) fn knows_data_holders(&self) -> bool {
+        self.removals.state.lock().members.is_some()
     }
 
     pub(crate) fn begin_share_sweep(&self) -> ShareSweep {
