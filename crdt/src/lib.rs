@@ -60,13 +60,11 @@ pub use counter::{Amount, Counter, Sum};
 pub use deferred_drop::Unfreed;
 pub use dots::DotSet;
 pub use entry::{
-    Body, BrokenInvariant, Conflict, Difference, Draft, ENTRY_DOTS_LIMIT, Entry, EntryRef, Excerpt, Expiry,
+    Body, BrokenInvariant, Conflict, Difference, Draft, ENTRY_DOTS_LIMIT, Entry, EntryRef, Expiry,
     ExpiryPolicy, Header, MalformedEntry, MalformedRecord, Merged, PackedEntry, Parent, RECORD_BYTES_LIMIT,
     Reconstruction, Scratch, Side, Sketch, Splice, SplicedIncrement, SplicedPut, TAGS_LIMIT, Tags,
     UNCOMPRESSED_BYTES, UNPATCHED_BYTES, UnknownExpiryPolicy, ValueEdits, ValueRef, WriteRecord, Written,
 };
-#[allow(deprecated, reason = "the released names stay available")]
-pub use entry::{SoleElement, SoleShare, SoleWriter};
 pub use fields::borrowed::{ElementRef, PayloadRef};
 pub use fields::{
     DeferredDots, Field, FieldName, Fields, Index, Member, Met, Name, OwnedName, Payload, Put, Score,

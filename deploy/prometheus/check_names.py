@@ -23,7 +23,7 @@ DASHBOARD = json.loads((HERE / "../grafana/dashboard.json").read_text())
 # Released names stay, although promtool dislikes their unit.
 EXCUSED = {
     f"rumour_{name}_ms metric names should not contain abbreviated units"
-    for name in ("agreed", "forced", "snapshot_began", "certificate_expires", "source_oldest")
+    for name in ("agreed", "forced")
 }
 # Some metrics exist only with a certificate, snapshots, a source or a lock group.
 SETTINGS = """

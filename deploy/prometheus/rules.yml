@@ -10,9 +10,8 @@ groups:
           group by (job) (rumour_uptime_seconds < 300 unless rumour_slots_held == 0)
           unless on (job) changes(process_start_time_seconds{job=~".*rumour.*"}[30m]) > 2
 
-      # Nodes of 0.1.0 report no version, and count as one more.
       - record: job:rumour_versions:count
-        expr: count by (job) (group by (job, version) (rumour_build_info or on (job, instance) rumour_ready))
+        expr: count by (job) (group by (job, version) (rumour_build_info))
 
       - record: job:rumour_members_away_for_maintenance:max
         expr: max by (job) (rumour_members_away_for_maintenance)

@@ -70,7 +70,6 @@ mod cluster;
 mod base;
 
 // The rest of this file gives items their public paths, which do not follow the folders.
-mod deprecated;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 
@@ -104,11 +103,9 @@ pub use config::{
 };
 pub use consistency::Consistency;
 pub use crdts;
-#[doc(hidden)]
-pub use deprecated::*;
 pub use engine::Levels;
 #[doc(inline)]
-pub use error::{CacheError, LoadError, LockError, NodeError};
+pub use error::{CacheError, LoadError, LockError, NodeError, NotReady};
 #[doc(inline)]
 pub use events::{Event, Events};
 #[doc(inline)]

@@ -104,10 +104,3 @@ unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, flags: libc::c_ui
         _ => unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) as isize },
     }
 }
-
-/// Does nothing. Programs no longer need to install the source of random bytes.
-#[deprecated(note = "no longer needed: remove the line")]
-#[macro_export]
-macro_rules! entropy_hook {
-    () => {};
-}

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quinn::{ReadError, RecvStream, SendStream, VarInt, WriteError};
 use std::net::SocketAddr;
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -37,12 +36,6 @@ pub struct FrameReceiver {
     place: Option<OwnedSemaphorePermit>,
     activity: Option<Activity>,
 }
-
-// The lock of `activity` guards a single value, which a panic cannot leave half written.
-impl UnwindSafe for FrameSender {}
-impl RefUnwindSafe for FrameSender {}
-impl UnwindSafe for FrameReceiver {}
-impl RefUnwindSafe for FrameReceiver {}
 
 /// When a large frame last made progress on a connection.
 pub(crate) type Activity = Arc<Mutex<Option<Instant>>>;

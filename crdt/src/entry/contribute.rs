@@ -31,17 +31,6 @@ impl Entry {
         entry
     }
 
-    /// Like [`grounded`](Self::grounded). It never calls `mint`.
-    #[deprecated(since = "0.4.0", note = "use `Entry::grounded`, which needs no stamp")]
-    pub fn ground(
-        present: Option<Self>,
-        kind: Kind,
-        nothing: Stamp,
-        _mint: impl FnOnce(Stamp) -> Stamp,
-    ) -> Self {
-        Self::grounded(present, kind, nothing)
-    }
-
     /// Returns the contents for modification. They exist once the entry was prepared by
     /// [`grounded`](Self::grounded).
     pub fn contents_mut(&mut self) -> Option<&mut Contents> {

@@ -11,12 +11,9 @@ tests:
       - &ready {series: 'rumour_ready{job="rumour", instance="a"}', values: 1x340}
       - {series: 'rumour_build_info{job="rumour-stuck", instance="a", version="0.3.0"}', values: 1x340}
       - {series: 'rumour_build_info{job="rumour-stuck", instance="b", version="0.2.0"}', values: 1x99 stale 1x239}
-      - {series: 'rumour_build_info{job="rumour-former", instance="a", version="0.3.0"}', values: 1x340}
-      - {series: 'rumour_ready{job="rumour-former", instance="b"}', values: 1x340}
       - {series: 'rumour_build_info{job="rumour-upgraded", instance="a", version="0.3.0"}', values: 1x340}
       - {series: 'rumour_build_info{job="rumour-upgraded", instance="b", version="0.2.0"}', values: 1x240 stale}
       - {series: 'rumour_build_info{job="rumour-upgraded", instance="b", version="0.3.0"}', values: _x241 1x99}
-      - {series: 'rumour_ready{job="rumour-upgraded", instance="b"}', values: 1x340}
     promql_expr_test:
       - expr: &fired 'group without (alertstate, severity) (last_over_time(ALERTS{alertstate="firing"}[2w]))'
         eval_time: 23h55m
@@ -25,7 +22,6 @@ tests:
         eval_time: 25h
         exp_samples:
           - {labels: '{alertname="RumourMixedVersions", job="rumour-stuck"}', value: 1}
-          - {labels: '{alertname="RumourMixedVersions", job="rumour-former"}', value: 1}
 
   - name: old snapshots
     interval: 5m

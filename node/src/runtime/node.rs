@@ -202,14 +202,6 @@ impl Node {
         self.runtime.peer_resources()
     }
 
-    /// The former name of [`foreign_copies`](Self::foreign_copies).
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `foreign_copies`")]
-    #[must_use]
-    pub fn strays(&self) -> usize {
-        self.foreign_copies()
-    }
-
     /// Returns the slot, key hash and version of every item that the digest covers, in order: entries and the
     /// records of evicted entries.
     #[doc(hidden)]

@@ -66,7 +66,7 @@ async fn actor_does_not_continue_on_an_older_state() {
     assert_eq!(cache.values("k").get().await.unwrap().len(), 2);
     assert_eq!(total(&cache, "k").await, "3");
 
-    cache.engine().restore(b"copy", cache.engine().value_copy(b"k").unwrap()).unwrap();
+    cache.engine().restore(b"copy", &cache.engine().value_copy(b"k").unwrap()).unwrap();
     assert_eq!(total(&cache, "copy").await, "3");
 }
 

@@ -61,7 +61,7 @@ const LAYERS: &[&str] = &[
     "server",
     // The public modules of `lib.rs`, which contain only re-exports.
     "internals locks membership placement rate_limit values",
-    "deprecated fuzzing",
+    "fuzzing",
 ];
 
 fn source() -> PathBuf {

@@ -39,7 +39,6 @@ fn import_keeps_expiries_and_overwrites_only_on_request() {
         "strings": 5, "hashes": 5, "sets": 4, "sorted_sets": 2, "lists": 1, "streams": 1, "hyperloglogs": 0,
     });
     assert_eq!(report["imported"], counts);
-    assert_eq!(report["consumer_groups_left_out"]["count"], 0);
     assert_eq!(door.say("XACK stream group 1-1 2-1 3-1"), Reply::Number(2));
     assert_eq!(report["left_out"]["exists"]["count"], 2);
     assert_eq!([door.say("GET text"), door.say("SCARD set:16")], [Reply::bulk("mine"), Reply::Number(1)]);

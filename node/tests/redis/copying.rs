@@ -54,7 +54,7 @@ fn tags_follow_a_key_through_several_databases_and_the_rust_api() {
     for (database, request) in [(2, "MOVE k 3"), (3, "INCR k"), (3, "MOVE k 7"), (7, "MOVE k 0")] {
         say_in(client, database, request);
     }
-    engine.restore(b"copy", engine.value_copy(b"k").unwrap()).unwrap();
+    engine.restore(b"copy", &engine.value_copy(b"k").unwrap()).unwrap();
     assert_eq!(say_in(client, 0, "EXISTS k copy").number(), Some(2));
     door.runtime.block_on(async { cache.invalidate_tag("t").await }).unwrap();
     assert_eq!(say_in(client, 0, "EXISTS k copy").number(), Some(0));

@@ -274,14 +274,9 @@ pub fn all() -> &'static [Scenario] {
     ALL
 }
 
-/// Returns the scenario with this name. The deprecated names of scenarios that `swarm` has replaced run `swarm`.
+/// Returns the scenario with this name.
 pub fn find(name: &str) -> Option<&'static Scenario> {
-    const fn alias(name: &'static str) -> Scenario {
-        Scenario { name, nodes_min: 2, ..swarm::SCENARIO }
-    }
-    static ALIASES: [Scenario; 5] =
-        [alias("counters"), alias("sets"), alias("maps"), alias("sorted-sets"), alias("unsynced")];
-    all().iter().chain(&ALIASES).find(|scenario| scenario.name == name)
+    all().iter().find(|scenario| scenario.name == name)
 }
 
 impl Scenario {

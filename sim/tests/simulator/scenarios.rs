@@ -6,13 +6,6 @@ use rumour_sim::scenario::find;
 
 use crate::determinism::WALL_BUDGET;
 
-#[test]
-fn released_names_are_still_accepted() {
-    for name in ["counters", "sets", "maps", "sorted-sets", "unsynced"] {
-        assert_eq!(find(name).map(|scenario| scenario.name), Some(name));
-    }
-}
-
 fn assert_passes(scenario: &str, nodes: usize) {
     assert_passes_with(scenario, nodes, "none");
 }

@@ -4,14 +4,11 @@
 //! key may have any number of writers. All results equal those of a [`Draft`](crate::Draft), which makes a writer's
 //! first change of a key, and all other changes.
 
-mod deprecated;
 mod increment;
 mod put;
 
 use std::fmt;
 
-#[allow(deprecated, reason = "the released names stay available")]
-pub use deprecated::{SoleElement, SoleShare, SoleWriter};
 pub use increment::SplicedIncrement;
 pub use put::SplicedPut;
 

@@ -1,7 +1,6 @@
 //! Checks that a draft gives the results of an entry, at the writer and at the receiver.
 
 mod replica;
-mod sole_writer;
 
 use std::collections::VecDeque;
 

@@ -1,6 +1,5 @@
 //! Checks large collections, which are stored in chunks of bytes.
 
-mod excerpts;
 mod oracle;
 
 use bytes::Bytes;

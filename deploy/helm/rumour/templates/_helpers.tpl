@@ -30,7 +30,7 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 {{- $own := list "name" "preset" "listen" "advertise" "seeds" "bootstrap_expect" "key_file" "redis" "redis_advertise" "redis_users_file"
     "redis_password_file" "redis_cert_file" "redis_cert_key_file" "redis_ca_file" "admin" "metrics" "max_memory" "stay_after_leave"
     "handover_timeout" }}
-{{- if (.Values.disk).enabled }}{{ $own = concat $own (list "disk" "max_disk") }}{{ end }}
+{{- if .Values.disk.enabled }}{{ $own = concat $own (list "disk" "max_disk") }}{{ end }}
 {{- if .Values.snapshots.enabled }}{{ $own = append $own "snapshots" }}{{ end }}
 {{- if .Values.preset }}{{ $own = append $own "sentinel" }}{{ end }}
 {{- $beforeTables := regexSplit "(?m)^\\s*\\[" .Values.settings 2 | first }}

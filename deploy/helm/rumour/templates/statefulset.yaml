@@ -128,7 +128,7 @@ spec:
             - name: RUMOUR_SNAPSHOTS
               value: /var/lib/rumour/snapshots
             {{- end }}
-            {{- if (.Values.disk).enabled }}
+            {{- if .Values.disk.enabled }}
             - name: RUMOUR_DISK
               value: /var/cache/rumour/evicted
             - name: RUMOUR_MAX_DISK
@@ -192,12 +192,12 @@ spec:
             - name: state
               mountPath: /var/lib/rumour
             {{- end }}
-            {{- if (.Values.disk).enabled }}
+            {{- if .Values.disk.enabled }}
             - name: disk
               mountPath: /var/cache/rumour
             {{- end }}
       volumes:
-        {{- if (.Values.disk).enabled }}
+        {{- if .Values.disk.enabled }}
         - name: disk
           ephemeral:
             volumeClaimTemplate:

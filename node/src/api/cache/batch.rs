@@ -149,18 +149,6 @@ impl Cache {
         }
     }
 
-    /// Calls [`delete_many`](Self::delete_many).
-    ///
-    /// # Errors
-    /// Fails like `delete_many`.
-    #[deprecated(note = "renamed to `delete_many`")]
-    pub async fn remove_many<K: AsRef<[u8]>>(
-        &self,
-        keys: impl IntoIterator<Item = K>,
-    ) -> Result<usize, CacheError> {
-        self.delete_many(keys).await
-    }
-
     /// Deletes several keys of any type, and returns how many of them existed.
     ///
     /// # Errors

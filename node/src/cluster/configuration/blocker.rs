@@ -24,8 +24,6 @@ pub enum BlockReason {
     NoMajority,
     /// Slots cannot finish moving without nodes that are down. The cluster suspends those slots after `rebalance_after`.
     OwnersDown,
-    /// Like `OwnersDown`, but a member is too old to suspend the slots. Only nodes of 0.3.0 report this.
-    OldVersion,
     /// Connected nodes are slow to copy or hand over slots.
     SlotsMoving,
 }
@@ -69,7 +67,6 @@ pub struct MembershipStatus {
     /// Connected nodes that are not members yet.
     pub awaiting_admission: Vec<NodeId>,
     /// The members that are in maintenance, whether they are running or not.
-    #[serde(default)]
     pub in_maintenance: Vec<NodeId>,
 }
 
@@ -80,7 +77,6 @@ impl BlockReason {
         match self {
             Self::NoMajority => "no_majority",
             Self::OwnersDown => "owners_down",
-            Self::OldVersion => "old_version",
             Self::SlotsMoving => "slots_moving",
         }
     }

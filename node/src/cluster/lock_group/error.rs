@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour_transport::NodeId;
 
 use super::STATE_BYTES_LIMIT;
 
@@ -81,12 +80,6 @@ pub enum LockError {
     /// The change was sent, but no reply arrived. It takes effect at most once.
     #[error("the lock group did not confirm the change, which may still take effect later, at most once")]
     Unconfirmed,
-    /// Never returned, because releases without locks cannot join the cluster.
-    #[error("{} must be upgraded before locks and strong keys can be used", list(nodes))]
-    Outdated {
-        /// The members that are too old.
-        nodes: Vec<NodeId>,
-    },
     /// Too few of the nodes that can exist are members, so the others might form a second cluster.
     #[error(
         "only {members} of the {max_nodes} nodes that max_nodes allows are members: start more than half"
@@ -134,8 +127,4 @@ impl LockError {
 fn describe_cycle(cycle: &[Bytes]) -> String {
     let names = Vec::from_iter(cycle.iter().map(|name| format!("\"{}\"", name.escape_ascii())));
     format!("you ask for {}, which you hold", names.join(", whose holder waits for "))
-}
-
-fn list(nodes: &[NodeId]) -> String {
-    Vec::from_iter(nodes.iter().map(NodeId::as_str)).join(", ")
 }

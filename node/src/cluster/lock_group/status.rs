@@ -28,7 +28,6 @@ pub struct LockStatus {
     pub quarantine_ms: u64,
     /// The strong prefixes whose writes are in quarantine, each with the milliseconds that are left. Only voters
     /// know them.
-    #[serde(default)]
     pub quarantined: BTreeMap<String, u64>,
     /// The size of the replicated state. Only voters know it.
     pub table: Option<LockTable>,
@@ -50,7 +49,6 @@ pub struct LockTable {
     pub keys: u64,
     /// The number of strong keys without an expiry in namespaces with a lease limit. If the group loses its state,
     /// no quarantine protects the holders of such locks.
-    #[serde(default)]
     pub keys_without_expiry: u64,
     /// The bytes that count towards the limit of 64 MiB.
     pub bytes: u64,

@@ -4,9 +4,9 @@
 //! hash of the name, XORed with a constant for the database (zero for database 0).
 //!
 //! Version 0.2.0 hashed the database's prefix together with the name, and its values live on in snapshots.
-//! Invalidations in databases 1 to 15 therefore name both hashes. As in 0.3.0, values there also carry this
-//! *prefixed* hash if there is room. A marker among the hashes says which ones are prefixed. Without the
-//! marker, all hashes are prefixed, unless the portable hashes left no room for the marker.
+//! Invalidations in databases 1 to 15 therefore also name this *prefixed* hash. Releases up to 0.6.0 stored both
+//! hashes with a value. A marker among the hashes says which ones are prefixed. Without the marker, all hashes are
+//! prefixed, unless the portable hashes left no room for the marker.
 
 use rumour_crdt::{TAGS_LIMIT, Tags};
 
@@ -58,18 +58,11 @@ impl DatabaseTags {
     }
 
     /// Returns the hashes to store with a value in `database`.
-    pub(crate) fn encode(mut self, database: u8) -> Vec<u64> {
-        if database == 0 || self.portable.is_empty() || self.portable.len() == TAGS_LIMIT {
-            return self.portable;
+    pub(crate) fn encode(self, database: u8) -> Vec<u64> {
+        let mut hashes = self.portable;
+        if database != 0 && (1..TAGS_LIMIT).contains(&hashes.len()) {
+            hashes.push(MARKER);
         }
-        if self.portable.len() + self.prefixed.len() >= TAGS_LIMIT {
-            self.prefixed.clear();
-        }
-        let mut hashes: Vec<u64> = self.all().collect();
-        hashes.sort_unstable();
-        let prefixed = hashes.iter().enumerate().filter(|(_, hash)| self.prefixed.contains(hash));
-        let marker = prefixed.fold(MARKER, |marker, (position, _)| marker | 1 << position);
-        hashes.push(marker);
         hashes
     }
 
@@ -104,11 +97,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_0_2_and_0_3_invalidate_each_others_values() {
+    fn tags_that_earlier_releases_stored_are_still_invalidated() {
         let released = hash_of(b"\xffdb\xff\x04news");
         let named = || DatabaseTags::named(4, [&b"news"[..]].into_iter()).unwrap();
-        assert!(named().encode(4).contains(&released), "0.2.0 invalidates this hash");
         assert!(named().all().any(|hash| hash == released), "0.2.0 stores this hash");
+        let portable = named().encode(4)[0];
+        assert_eq!(named().encode(4), [portable, MARKER]);
+        let mut both = vec![portable, released];
+        both.sort_unstable();
+        both.push(MARKER | 1 << usize::from(released > portable));
+        assert_eq!(DatabaseTags::decode(4, &both).distinct(), [portable], "0.6.0 stores both");
         assert_eq!(DatabaseTags::decode(4, &[released]).distinct(), [released]);
         let in_database_0 = DatabaseTags::named(0, [&b"news"[..]].into_iter()).unwrap();
         assert_eq!(in_database_0.encode(0), [hash_of(b"news")]);

@@ -1,14 +1,13 @@
 //! Scanning, counting and flushing all keys.
 
 use bytes::Bytes;
-use rumour_crdt::Kind;
 use rumour_crdt::reconcile::Position;
 
 use crate::base::database::DATABASES;
 use crate::engine::Engine;
 use crate::protocols::reads::{ExportPage, ListedPage, ScanScope};
 use crate::replica::error::CacheError;
-use crate::replica::store::{CURSORS_END, KeySelection};
+use crate::replica::store::KeySelection;
 
 impl Engine {
     /// Returns the next cursor and up to about `count` keys, starting at `cursor`. A scan starts and ends
@@ -17,22 +16,6 @@ impl Engine {
     #[must_use]
     pub fn scan(&self, cursor: u64, count: usize) -> (u64, Vec<Bytes>) {
         self.inner.store.scanner().scan(0, cursor, count, self.now_ms())
-    }
-
-    /// Like [`scan`](Self::scan), for the keys of one database that any connected node holds, in memory or on
-    /// disk. A node that does not answer within about two seconds is left out.
-    ///
-    /// # Errors
-    /// [`CacheError::Unanswered`] if no owner of some slot responds.
-    pub async fn scan_cluster(
-        &self,
-        database: u8,
-        cursor: u64,
-        count: usize,
-    ) -> Result<ListedPage<Kind>, CacheError> {
-        let selection = KeySelection { database, cursors: cursor..CURSORS_END, pattern: None, count };
-        let (next, keys) = self.list_keys(selection, ScanScope::Cluster).await?;
-        Ok((next, keys.into_iter().map(|(key, value_type)| (key, value_type.kind())).collect()))
     }
 
     /// Returns the scope in which a scan finds every key that this handle can read. Routed reads and quorums see

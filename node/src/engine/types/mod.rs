@@ -66,14 +66,6 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Does nothing, because every release that can join the cluster knows lists, streams and HyperLogLogs.
-    ///
-    /// # Errors
-    /// None.
-    pub fn check_peers_know_types(&self) -> Result<(), CacheError> {
-        Ok(())
-    }
-
     /// Removes elements of a list or a stream, and returns their number.
     pub(super) fn remove_selected(&mut self, selection: Selection) -> Result<usize, CacheError> {
         /// The number of removals whose delta is small whatever the size of the key.

@@ -134,7 +134,8 @@ impl Engine {
             if let Some(result) = engine.execute_as_primary(&operation, job.extension.id, visit).await {
                 // The sender then asks for the receipt.
                 let is_void = matches!(result, Err(CacheError::PrimaryLost));
-                let replies = codec::encode_large(&result.map_err(Failure::of_list)).unwrap_or_default();
+                let replies = codec::encode_large(&result.map_err(|error| Failure::of_list(&error)))
+                    .unwrap_or_default();
                 return JobResult { executed: 1, replies, is_void, ..JobResult::default() };
             }
             if !self.routing().hold_job(slot_of(&operation.key), deadline).await {

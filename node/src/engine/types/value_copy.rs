@@ -174,8 +174,7 @@ impl Engine {
     ///
     /// # Errors
     /// See [`CacheError`]. On error, nothing is written.
-    #[allow(clippy::needless_pass_by_value, reason = "the signature is part of the released API")]
-    pub fn restore(&self, key: &[u8], value_copy: ValueCopy) -> Result<(), CacheError> {
+    pub fn restore(&self, key: &[u8], value_copy: &ValueCopy) -> Result<(), CacheError> {
         self.write(key, |key| value_copy.put(key))?
     }
 }

@@ -27,7 +27,6 @@ pub(super) async fn maintain(State(engine): State<Engine>, Query(asked): Query<A
             let code = match error {
                 MaintenanceError::TooLong => StatusCode::BAD_REQUEST,
                 MaintenanceError::Unknown(_) => StatusCode::NOT_FOUND,
-                MaintenanceError::FormerRelease(_) => StatusCode::CONFLICT,
                 _ => StatusCode::SERVICE_UNAVAILABLE,
             };
             (code, format!("{error}\n")).into_response()

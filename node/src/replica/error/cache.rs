@@ -3,7 +3,6 @@
 use std::fmt;
 
 use rumour_crdt::{Kind, ValueType};
-use rumour_transport::NodeId;
 
 use crate::base::consistency::{Consistency, Tally};
 use crate::replica::source::SourceError;
@@ -90,12 +89,6 @@ pub enum CacheError {
     /// An owner of the key did not respond in time, or none is reachable, so the key's value is unknown.
     #[error("no owner of the key answered in time, and this node may lack its value; try again")]
     Unanswered,
-    /// A member runs an older release that does not support this operation.
-    #[error("{node} runs an older release, which does not support this operation: upgrade it first")]
-    Outdated {
-        /// The member's name.
-        node: NodeId,
-    },
     /// The tags or the dependencies are invalid.
     #[error("{problem}")]
     InvalidTags {
@@ -257,19 +250,6 @@ pub enum CacheError {
         "the key belongs to a strong namespace: use `Cache::register`, or string commands on the Redis port"
     )]
     Strong,
-    /// Never returned. Release 0.5.0 refused a write above the default size limits while a member ran 0.4.0.
-    #[error(
-        "the write needs {bytes} bytes, and {limit} is the limit until every member has 0.5.0: upgrade {}",
-        .nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
-    )]
-    LimitNeedsUpgrade {
-        /// The size of the value, the collection or the request.
-        bytes: usize,
-        /// The default limit.
-        limit: usize,
-        /// The members that run an older release, or whose release is not known yet.
-        nodes: Box<[NodeId]>,
-    },
     /// A state of a [`Crdt`](crate::Crdt) was written with another type or codec, or is damaged.
     #[error("the key does not hold a `{wanted}`: use the type and codec that wrote it, or delete the key")]
     Undecodable {

@@ -1,7 +1,6 @@
 //! The wire form of a [`CacheError`].
 
 use rumour_crdt::ValueType;
-use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::CacheError;
@@ -17,7 +16,8 @@ pub(crate) enum Failure {
     },
     OutOfMemory,
     Evicted,
-    Outdated(NodeId),
+    /// Never sent. It keeps the numbers that the later variants have in wire version 6.
+    Unused,
     Strong,
     NotForSource,
     NoQuorum(Consistency, [usize; 3]),
@@ -47,23 +47,22 @@ impl From<CacheError> for Failure {
             CacheError::Overflow => Self::Overflow,
             CacheError::NotFinite => Self::NotFinite,
             CacheError::ValueTooLarge { bytes, limit } => Self::ValueTooLarge { bytes, limit },
-            error => Self::of_list(error),
+            error => Self::of_list(&error),
         }
     }
 }
 
 impl Failure {
     /// Converts the error of a list operation to a variant that the sender of a list job expects.
-    pub(crate) fn of_list(error: CacheError) -> Self {
+    pub(crate) fn of_list(error: &CacheError) -> Self {
         let counts = |Tally { answered, needed, owners }| [answered, needed, owners];
-        match error {
+        match *error {
             CacheError::WrongValueType { .. } => Self::NotAList,
             CacheError::KeyFull { bytes, limit } | CacheError::ValueTooLarge { bytes, limit } => {
                 Self::KeyFull { bytes, limit }
             }
             CacheError::OutOfMemory => Self::OutOfMemory,
             CacheError::Evicted => Self::Evicted,
-            CacheError::Outdated { node } => Self::Outdated(node),
             CacheError::Strong => Self::Strong,
             CacheError::NotForSource => Self::NotForSource,
             CacheError::NoQuorum { level, tally } => Self::NoQuorum(level, counts(tally)),
@@ -79,12 +78,11 @@ impl Failure {
             Self::KeyFull { bytes, limit } => CacheError::KeyFull { bytes, limit },
             Self::OutOfMemory => CacheError::OutOfMemory,
             Self::Evicted => CacheError::Evicted,
-            Self::Outdated(node) => CacheError::Outdated { node },
             Self::Strong => CacheError::Strong,
             Self::NotForSource => CacheError::NotForSource,
             Self::NoQuorum(level, counts) => CacheError::NoQuorum { level, tally: tally(counts) },
             Self::Unconfirmed(level, counts) => CacheError::Unconfirmed { level, tally: tally(counts) },
-            Self::Unknown => CacheError::PrimaryLost,
+            Self::Unknown | Self::Unused => CacheError::PrimaryLost,
             Self::WrongType(wanted) => CacheError::wrong_type(wanted),
             Self::Unanswered => CacheError::Unanswered,
             Self::NotAnInteger => CacheError::NotAnInteger,

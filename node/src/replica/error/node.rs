@@ -116,9 +116,6 @@ pub enum MaintenanceError {
     /// The node owns no slots or is not a member. Nothing has changed.
     #[error("{0} no longer owns slots, or is not a member; `rumour members` lists the members")]
     Unknown(NodeId),
-    /// Never returned, because nodes of 0.1.0 cannot join the cluster.
-    #[error("{0} runs version 0.1.0, which has no maintenance mode: upgrade it first")]
-    FormerRelease(NodeId),
     /// The named member did not acknowledge the request and may still remove the member under maintenance.
     /// Some members did record the request.
     #[error("{0} did not acknowledge the request: try again")]

@@ -54,10 +54,8 @@ pub struct SnapshotStatus {
     /// The reason why a starting node is waiting before it loads a snapshot.
     pub waiting: Option<String>,
     /// Why this node cannot write to its location, until it has written a snapshot there.
-    #[serde(default)]
     pub location_error: Option<String>,
     /// Why the cluster may have started without the latest saved data, and how to restore that data.
-    #[serde(default)]
     pub possible_loss: Option<String>,
 }
 
@@ -112,6 +110,5 @@ pub struct Restored {
     pub skipped: u64,
     /// Of the skipped keys, those with a queued write that was not sent to its source again. See
     /// [`RestoreOptions::replay_writes`](super::RestoreOptions::replay_writes).
-    #[serde(default)]
     pub withheld_writes: u64,
 }

@@ -16,7 +16,7 @@ const PARTS: [&str; 4] = ["overview", "config-history", "events/recent", "slots"
 pub(super) fn debug(args: &DebugArgs) -> Result<(), Failure> {
     let client = AdminClient::new(&args.door)?;
     let mut bundle = Map::from_iter([("status".to_owned(), client.get("status")?)]);
-    // Nodes of version 0.1.0 lack some of these endpoints.
+    // A node in trouble may fail to answer one part, and the others are still useful.
     let or_missing = |part: &str, answer: Result<Value, Failure>| {
         answer.map_err(Failure::into_text).unwrap_or_else(|why| {
             complain(&format!("{part} is omitted: {why}"));

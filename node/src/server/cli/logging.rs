@@ -23,8 +23,6 @@ pub(super) struct Log(reload::Handle<EnvFilter, Registry>);
 
 /// Starts logging to standard error.
 pub(super) fn start(filter: &str, json: bool) -> Result<Arc<Log>, Failure> {
-    // A filter that fails the check only causes a warning, because version 0.1.0 accepted it.
-    check(filter).err().iter().for_each(|why| output::complain(why));
     let (filter, handle) = reload::Layer::new(parse(filter)?);
     // Files and pipes get no colours.
     let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();

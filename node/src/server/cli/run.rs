@@ -39,7 +39,9 @@ pub(super) fn prepare(args: &RunArgs) -> Result<Prepared, Failure> {
         Some((exporter, share)) => node.traces(exporter, share),
         None => node,
     };
-    logging::parse(args.log.as_deref().unwrap_or(logging::DEFAULT_FILTER))?;
+    let filter = args.log.as_deref().unwrap_or(logging::DEFAULT_FILTER);
+    logging::check(filter).map_err(Failure::usage)?;
+    logging::parse(filter)?;
     Ok(Prepared {
         node: node.credentials(credentials.clone()),
         doors,

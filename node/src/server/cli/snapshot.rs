@@ -136,11 +136,10 @@ fn restore(args: RestoreArgs) -> Result<(), Failure> {
     if let Some(warning) = args.prefix.as_deref().and_then(restore_warning) {
         complain(&format!("warning: {warning}"));
     }
-    let mut query = vec![("overwrite", args.overwrite.to_string())];
+    let mut query =
+        vec![("overwrite", args.overwrite.to_string()), ("replay_writes", args.replay_writes.to_string())];
     query.extend(args.number.map(|number| ("number", number.to_string())));
     query.extend(args.prefix.map(|prefix| ("prefix", prefix)));
-    // Sent only when it is set, because 0.2.0 refuses unknown parameters.
-    query.extend(args.replay_writes.then(|| ("replay_writes", true.to_string())));
     let query = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(query).finish();
     let restored: Restored = run_operation(&args.ask, Method::PUT, &format!("snapshots/restore?{query}"))?;
     let Restored { number, written, skipped, withheld_writes, .. } = restored;

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use redis_rs::Value;
 
 use super::Failure;
-use super::redis_client::{Connection, encode, field, first_error, text};
+use super::redis_client::{Connection, encode, field, text};
 
 /// The known sources of a node's namespaces. Keys whose status is unknown must be [probed](probe).
 pub(super) struct SourcedKeys {
@@ -15,13 +15,13 @@ pub(super) struct SourcedKeys {
 
 struct Namespace {
     prefix: String,
-    has_source: Option<bool>,
+    has_source: bool,
 }
 
 impl SourcedKeys {
     /// Returns the value for a server that has no sources.
     pub(super) fn none() -> Self {
-        Self { namespaces: vec![Namespace { prefix: String::new(), has_source: Some(false) }] }
+        Self { namespaces: vec![Namespace { prefix: String::new(), has_source: false }] }
     }
 
     /// Returns the value for a server that does not list its namespaces.
@@ -38,22 +38,11 @@ impl SourcedKeys {
         };
         let namespace = |about| {
             let prefix = text(field(about, "prefix")?)?.to_owned();
-            Some(Namespace { prefix, has_source: field(about, "source").map(|_| true) })
+            Some(Namespace { prefix, has_source: field(about, "source").is_some() })
         };
         let Some(mut namespaces) = listed.iter().map(namespace).collect::<Option<Vec<_>>>() else {
             return Ok(Self::unknown());
         };
-        // Nodes of version 0.2.0 do not list sources, so probe each namespace without the field. The prefix
-        // itself is a valid key in its namespace.
-        let probes = namespaces.iter_mut().filter(|one| one.has_source.is_none()).map(|one| {
-            let request = probe(one.prefix.as_bytes());
-            (one, request)
-        });
-        connection.pipeline(probes, |namespace, reply| {
-            let verdict = first_error(&reply)
-                .filter(|error| is_cache_only_reply(error) || is_refused_for_source(error));
-            namespace.has_source = verdict.map(|error| is_refused_for_source(&error));
-        })?;
         namespaces.extend(Self::none().namespaces);
         namespaces.sort_by_key(|one| Reverse(one.prefix.len()));
         Ok(Self { namespaces })
@@ -61,7 +50,7 @@ impl SourcedKeys {
 
     /// Whether a key of database 0 has a source, if that is known. Other databases have no sources.
     pub(super) fn contains(&self, key: &[u8]) -> Option<bool> {
-        self.namespaces.iter().find(|one| key.starts_with(one.prefix.as_bytes()))?.has_source
+        self.namespaces.iter().find(|one| key.starts_with(one.prefix.as_bytes())).map(|one| one.has_source)
     }
 
     pub(super) fn prefixes(&self) -> impl Iterator<Item = &str> {

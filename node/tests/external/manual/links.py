@@ -11,8 +11,6 @@ from walks import WALKS
 
 # `node/tests/processes/tutorial.rs` runs it.
 TUTORIAL = "docs/start/tutorial.md"
-# Released alerts and deployment files name these pages.
-RELEASED_PAGES = ("docs/runbook.md", "docs/deploying.md")
 
 
 def git(*arguments: str) -> list[str]:
@@ -30,7 +28,7 @@ def broken_links() -> Iterator[str]:
         yield from (f"{name}: {target} does not exist" for target in links(ROOT / name) if not exists(target, ROOT / name))
 
     mentions = git("grep", "-IoE", r"(^|[^a-z./]|\./)docs/[a-z/-]+\.md(#[a-z-]+)?", "--", ":!*.md")
-    for mention in [*mentions, *(f"a release: {page}" for page in RELEASED_PAGES)]:
+    for mention in mentions:
         [target] = re.findall(r"docs/[a-z/-]+\.md.*", mention)
         if not exists(target, ROOT / "README.md"):
             yield f"{mention} does not exist"

@@ -28,7 +28,7 @@ async fn tables_behind_pgbouncer_share_no_session_state() {
 
     let client = async |number: usize| {
         let name = ["a", "b"][number % 2];
-        let url = format!("{}{}", pooler.url(), ["", "?statement-cache-capacity=0"][number / 3]);
+        let url = pooler.url();
         let table = SqlTable::new(url, name).unwrap();
         for key in (0..20).map(|key| (key * 3 + number / 2).to_string()) {
             put(&table, &key, name, 1).await.unwrap();

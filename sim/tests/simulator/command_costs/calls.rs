@@ -70,13 +70,7 @@ pub(super) const EXCEPTIONS: &[Exception] = &[
         names: &["Cache::publish", "CacheKey::publish", "Subscription::recv"],
         reason: "channels are not keys",
     },
-    FORMER_NAMES,
 ];
-
-pub(super) const FORMER_NAMES: Exception = Exception {
-    names: &["Cache::remove_many", "TypedCache::remove", "TypedCache::remove_many"],
-    reason: "the call is a former name of another one",
-};
 
 const DAY: Duration = Duration::from_secs(86_400);
 const WAIT: Duration = Duration::from_secs(1);

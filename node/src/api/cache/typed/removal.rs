@@ -32,25 +32,4 @@ impl<T, C, K> TypedCache<T, C, K> {
     pub async fn expire(&self, key: impl TypedKey<K>, ttl: Duration) -> Result<bool, CacheError> {
         self.cache.expire(self.full(key), ttl).await
     }
-
-    /// Calls [`delete`](Self::delete).
-    ///
-    /// # Errors
-    /// Fails like `delete`.
-    #[deprecated(note = "renamed to `delete`")]
-    pub async fn remove(&self, key: impl TypedKey<K>) -> Result<bool, CacheError> {
-        self.delete(key).await
-    }
-
-    /// Calls [`delete_many`](Self::delete_many).
-    ///
-    /// # Errors
-    /// Fails like `delete_many`.
-    #[deprecated(note = "renamed to `delete_many`")]
-    pub async fn remove_many<Q: TypedKey<K>>(
-        &self,
-        keys: impl IntoIterator<Item = Q>,
-    ) -> Result<usize, CacheError> {
-        self.delete_many(keys).await
-    }
 }

@@ -23,13 +23,6 @@ impl Engine {
         self.inner.store.has_evicted_keys()
     }
 
-    /// The former name of [`has_evicted_keys`](Self::has_evicted_keys).
-    #[deprecated(note = "renamed to `has_evicted_keys`")]
-    #[must_use]
-    pub fn has_gaps(&self) -> bool {
-        self.has_evicted_keys()
-    }
-
     /// Returns whether the key must be [recalled](Self::recall) before use: other nodes own it, it is on
     /// disk, or it is about to be changed and may have been evicted here.
     #[must_use]

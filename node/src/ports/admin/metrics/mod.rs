@@ -81,15 +81,8 @@ fn register_sources(registry: &mut Registry, status: &Status) {
     }
     type Read = fn(&SourceStatus) -> u64;
     let each = |read: Read| status.sources.iter().map(move |(name, source)| (name, read(source)));
-    let gauges: [(&str, &str, Read); 2] = [
-        ("source_queued", "Keys waiting to be written to their source", |source| source.queued),
-        ("source_oldest_ms", "Age of the oldest write queued for a source, in milliseconds", |source| {
-            source.oldest_ms
-        }),
-    ];
-    for (name, help, read) in gauges {
-        registry.register(name, help, labelled("namespace", Level::set, each(read)));
-    }
+    let queued = labelled("namespace", Level::set, each(|source| source.queued));
+    registry.register("source_queued", "Keys waiting to be written to their source", queued);
     let counters: [(&str, &str, Read); 3] = [
         ("source_written", "Writes that this node stored in a source", |source| source.written),
         ("source_rejected", "Writes that a source rejected permanently", |source| source.rejected),
@@ -254,18 +247,8 @@ pub(super) fn render(
     );
 
     if let Some(snapshots) = &status.snapshots {
-        let began_ms = snapshots.latest.as_ref().map_or(0, |latest| latest.began_ms);
-        gauge(
-            "snapshot_began_ms",
-            "When the latest snapshot began, Unix milliseconds; 0 if there is none",
-            began_ms,
-        );
         let help = "1 if the node cannot write to its snapshot location";
         gauge("snapshot_location_failed", help, u64::from(snapshots.location_error.is_some()));
-    }
-    if let Some(certificate) = &status.certificate {
-        let help = "When the node's certificate expires, Unix milliseconds";
-        gauge("certificate_expires_ms", help, certificate.expires_ms);
     }
 
     register_sources(registry, status);

@@ -22,7 +22,7 @@ const HEAD: &str = "\
 <!-- Generated from the code. To update: UPDATE_EXPECT=1 cargo test --workspace reference -->
 
 The admin port serves these metrics at `/metrics`. Those of an optional feature, such as snapshots, appear \
-only while it is in use. Prefer a metric in seconds to its twin in milliseconds. [Monitoring](../operate/monitoring.md) \
+only while it is in use. [Monitoring](../operate/monitoring.md) \
 explains the most useful ones.
 
 | metric | type | labels | meaning |

@@ -36,7 +36,7 @@ pub(super) fn blocker(status: &Status, now_ms: u64) -> Option<Warning> {
     let blocker = status.membership.blocked.as_ref()?;
     let (why, action) = match blocker.reason {
         BlockReason::NoMajority => ("there is no majority without", bring_back(&blocker.nodes)),
-        BlockReason::OwnersDown | BlockReason::OldVersion => (
+        BlockReason::OwnersDown => (
             "slots cannot move without",
             "If they are running, reconnect them without a restart. After --rebalance-after the cluster \
              suspends those slots and continues."

@@ -48,10 +48,8 @@ pub struct Overview {
     /// Concurrent writes that lost, by namespace. Several nodes may count the same one.
     pub conflicts: BTreeMap<String, u64>,
     /// This node's view of the lock group, if there is one.
-    #[serde(default)]
     pub locks: Option<LockStatus>,
     /// This node's view of the primary, once a command has been routed.
-    #[serde(default)]
     pub routing: Option<RoutingStatus>,
 }
 
@@ -76,7 +74,6 @@ pub struct MemberOverview {
     /// The member's statistics; `None` if it has not responded.
     pub figures: Option<MemberFigures>,
     /// The connection to the member from the node that produced the overview.
-    #[serde(default)]
     pub link: Option<LinkStatus>,
 }
 

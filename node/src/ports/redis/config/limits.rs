@@ -47,9 +47,6 @@ pub enum InvalidBufferLimit {
     /// A size or a time cannot be parsed.
     #[error("Error in hard, soft or soft_seconds setting in buffer limit configuration.")]
     Number,
-    /// Never returned. Release 0.4.0 refused to limit the class `normal`.
-    #[error("only the class pubsub can be limited: a normal client that does not read is paused instead")]
-    NormalClients,
 }
 
 impl OutputBufferLimit {

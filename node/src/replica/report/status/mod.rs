@@ -47,27 +47,21 @@ pub struct Status {
     /// Tombstones and expired entries kept.
     pub tombstones: u64,
     /// Memory used by entries.
-    #[serde(default)]
     pub memory: MemoryStatus,
     /// Statistics of expiring keys.
-    #[serde(default)]
     pub expiry: ExpiryStatus,
     /// Garbage collection of tombstones and expired entries.
-    #[serde(default)]
     pub collection: CollectionStatus,
     /// All members, including this node, sorted by name.
     pub members: Vec<MemberStatus>,
     /// The latest configuration that this node knows; `None` while it knows none.
-    #[serde(default)]
     pub configuration: Option<ConfigurationStatus>,
     /// The slots of this node.
-    #[serde(default)]
     pub slots: SlotsStatus,
     /// The seeds and their connection state.
     pub seeds: Vec<SeedStatus>,
     /// The seeds and snapshot members that this node's start waits for, because they may have the cluster's data.
     /// Only a node that requires a majority and routes all commands waits.
-    #[serde(default)]
     pub silent_seeds: Vec<String>,
     /// Replication to and from peers.
     pub replication: ReplicationStatus,
@@ -76,7 +70,6 @@ pub struct Status {
     /// This node's clock compared with its peers' clocks.
     pub clock: ClockStatus,
     /// The node's certificate, if it was issued by an operator's own CA.
-    #[serde(default)]
     pub certificate: Option<CertificateStatus>,
     /// The number of concurrent writes that this node saw lose a conflict.
     pub conflicts: u64,
@@ -84,39 +77,28 @@ pub struct Status {
     pub conflicts_by_namespace: BTreeMap<String, u64>,
     /// This node's key statistics by namespace. With more than 31 namespaces besides `default`, the first 30
     /// are listed and the rest are summed as `other`.
-    #[serde(default)]
     pub namespaces: BTreeMap<String, NamespaceStats>,
     /// The sources, by namespace.
-    #[serde(default)]
     pub sources: BTreeMap<String, SourceStatus>,
     /// The disk tier, if the node has one.
-    #[serde(default)]
     pub disk: Option<DiskStatus>,
     /// The snapshot status, if snapshots are configured.
-    #[serde(default)]
     pub snapshots: Option<SnapshotStatus>,
     /// The number of refusals, by reason.
     pub refused: BTreeMap<String, u64>,
     /// Statistics of the commands on the Redis port.
-    #[serde(default)]
     pub operations: Vec<OperationsStatus>,
     /// The open ports, by name: `redis` and `admin`.
-    #[serde(default)]
     pub doors: BTreeMap<String, DoorStatus>,
     /// Blocked membership changes, and the slots that refuse quorum operations.
-    #[serde(default)]
     pub membership: MembershipStatus,
     /// The group that keeps locks and strong keys; `None` until a request has needed it.
-    #[serde(default)]
     pub locks: Option<LockStatus>,
     /// The counts of rate limiters; `None` until any node has used one.
-    #[serde(default)]
     pub rate_limits: Option<RateLimitStatus>,
     /// The routing of commands to primaries; `None` until any node has routed one.
-    #[serde(default)]
     pub routing: Option<RoutingStatus>,
     /// Problems on this node that need an operator's attention.
-    #[serde(default)]
     pub warnings: Vec<Warning>,
 }
 
@@ -151,10 +133,8 @@ pub struct SlotsStatus {
     /// Fetches of keys from their owners, for clients of this node.
     pub fetched: u64,
     /// Near copies of keys that other nodes own.
-    #[serde(default)]
     pub near_copies: u64,
     /// Reads served from near copies.
-    #[serde(default)]
     pub near_hits: u64,
 }
 
@@ -177,23 +157,17 @@ pub struct MemberStatus {
     /// Whether the offset is so large that the member refuses writes.
     pub clock_fault: bool,
     /// The member's failure domain; empty if none is set.
-    #[serde(default)]
     pub zone: String,
     /// The member's relative share of the keys; `None` until this node has connected to it.
-    #[serde(default)]
     pub weight: Option<u16>,
     /// The number of slots that the member owns.
-    #[serde(default)]
     pub slots: u64,
     /// The member's Redis address. A loopback address works only for clients on the member's own machine.
-    #[serde(default)]
     pub redis: Option<String>,
     /// The time until which the member keeps its slots while it is down, in milliseconds since the Unix
     /// epoch; `None` unless it is in maintenance mode.
-    #[serde(default)]
     pub maintenance_until_ms: Option<u64>,
     /// The connection from this node to the member; `None` if there is none.
-    #[serde(default)]
     pub link: Option<LinkStatus>,
 }
 
@@ -221,14 +195,12 @@ pub struct ConfigurationStatus {
     /// When the cluster was founded, in milliseconds since the Unix epoch by its founder's clock.
     pub founded_ms: u64,
     /// How many members own each key: a number, or `all`.
-    #[serde(default)]
     pub replicas: String,
     /// The names of the members.
     pub members: Vec<NodeId>,
     /// Whether the node's current incarnation is a member.
     pub is_member: bool,
     /// Whether the node holds all previously acknowledged writes, and therefore counts towards quorums.
-    #[serde(default)]
     pub caught_up: bool,
 }
 
@@ -251,7 +223,6 @@ pub struct ReplicationStatus {
     /// Keys queued for peers and not acknowledged.
     pub queued: u64,
     /// The age of the oldest key queued for a connected peer, in milliseconds.
-    #[serde(default)]
     pub lag_ms: u64,
     /// Entries that peers have acknowledged.
     pub sent: u64,
@@ -262,25 +233,18 @@ pub struct ReplicationStatus {
     /// Local writes that a peer refused because their timestamps were too far ahead of its clock.
     pub refused: u64,
     /// Parts of long batches sent to peers.
-    #[serde(default)]
     pub parts_sent: u64,
     /// Parts of long batches received from peers.
-    #[serde(default)]
     pub parts_received: u64,
     /// Entries not sent to a peer because they exceeded the maximum size.
-    #[serde(default)]
     pub too_large: u64,
     /// Keys sent to owners that a read found to be out of date.
-    #[serde(default)]
     pub read_repairs: u64,
     /// Reads and writes that failed without effect because too few owners responded.
-    #[serde(default)]
     pub no_quorum: u64,
     /// Writes that too few owners acknowledged in time.
-    #[serde(default)]
     pub unconfirmed: u64,
     /// Quorum writes that were repeated because a write with a later timestamp existed or may have existed.
-    #[serde(default)]
     pub overtaken: u64,
 }
 
@@ -296,7 +260,6 @@ pub struct SyncStatus {
     /// Entries sent through sync.
     pub entries_sent: u64,
     /// Entries that this node handed over to replication because they were too large for a session.
-    #[serde(default)]
     pub entries_handed: u64,
     /// Seconds since a session started by this node last succeeded; `None` before the first.
     pub last_s: Option<f64>,
@@ -312,7 +275,6 @@ pub struct CollectionStatus {
     /// running a slow load, snapshot or slot copy.
     pub waiting_for: Vec<NodeId>,
     /// Records that stay for the members in `waiting_for`, because those may hold writes that the records have removed.
-    #[serde(default)]
     pub kept: u64,
     /// Records removed because every member knew of them.
     pub collected: u64,
@@ -326,7 +288,6 @@ pub struct CollectionStatus {
     /// Entries removed because a peer reported them as deleted or expired.
     pub gone: u64,
     /// Invalidations that are kept until every member has received them.
-    #[serde(default)]
     pub invalidations: u64,
 }
 

@@ -29,7 +29,6 @@ pub(super) enum Reason {
     Evicted,
     Exists,
     Source,
-    OldRelease,
 }
 
 impl ImportedKey {

@@ -22,8 +22,6 @@ pub(super) struct Report {
 pub(super) struct Tally {
     imported: Imported,
     left_out: BTreeMap<Reason, LeftOut>,
-    /// Always empty. Readers of the JSON report of release 0.3.0 expect it.
-    consumer_groups_left_out: LeftOut,
     /// The number of keys, imported or not, that the target node evicted during the import.
     pub(super) evicted_meanwhile: u64,
     pub(super) imported_libraries: u64,
@@ -113,7 +111,6 @@ impl Display for Reason {
             Self::Expired => write!(out, "expired"),
             Self::Evicted => write!(out, "evicted or changed while it was written"),
             Self::Source => write!(out, "in a namespace with a source"),
-            Self::OldRelease => write!(out, "the type needs version 0.3.0 or later on all nodes"),
             Self::Exists => write!(out, "already exists, see --overwrite"),
         }
     }

@@ -202,9 +202,6 @@ fn reason_of(error: &str) -> Option<Reason> {
     if sourced_keys::is_refused_for_source(error) {
         return Some(Reason::Source);
     }
-    if error.starts_with("ERR unknown command") || error.contains("runs an older release") {
-        return Some(Reason::OldRelease);
-    }
     let reasons = [
         ("ERR the key would take", Reason::CollectionTooLarge),
         ("ERR an argument has", Reason::ValueTooLarge),
@@ -280,17 +277,6 @@ mod tests {
         let list = Value::List(vec![vec![b'v'; requests::CHUNK_BYTES_LIMIT / 2]; 2]);
         let received = written(list, &[":0", ":0", ":1", "-TRYAGAIN", ":1", ":1", ":1", ":2", ":2"]);
         assert_eq!(received, ["EXISTS DEL RPUSH RPUSH LLEN DEL RPUSH RPUSH LLEN", "1 imported"]);
-    }
-
-    #[test]
-    fn list_is_skipped_while_a_node_runs_an_older_release() {
-        let outdated = format!("-ERR {}", CacheError::Outdated { node: "old".parse().unwrap() });
-        for refusal in [&outdated, "-ERR unknown command 'RESTORE'"] {
-            assert_eq!(
-                written(Value::List(vec![vec![]]), &[":0", refusal]),
-                ["EXISTS RESTORE ABSTTL", "0 imported"]
-            );
-        }
     }
 
     #[test]

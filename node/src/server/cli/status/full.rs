@@ -15,20 +15,18 @@ use crate::cli::top::verdict_lines;
 
 pub(super) fn print(
     status: &Status,
-    verdict: Option<&Verdict>,
+    verdict: &Verdict,
     overview: Option<&Overview>,
     flags: &AdminFlags,
 ) -> Result<(), Failure> {
-    let health = verdict.map_or_else(|| "health unknown".to_owned(), |verdict| verdict.health.to_string());
     outln!(
-        "{} in cluster {}: {health}, {}",
+        "{} in cluster {}: {}, {}",
         status.node,
         status.cluster,
+        verdict.health,
         sections::uptime_and_version(status)
     )?;
-    if let Some(verdict) = verdict {
-        verdict_lines(verdict).try_for_each(|line| outln!("{}", flags.add_to(&line)))?;
-    }
+    verdict_lines(verdict).try_for_each(|line| outln!("{}", flags.add_to(&line)))?;
     sections::print_configuration(status)?;
     print_storage(status)?;
     sections::print_sources(status)?;

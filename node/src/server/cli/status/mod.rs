@@ -23,28 +23,21 @@ use super::output::{outln, print_json, time_text};
 struct Report {
     #[serde(flatten)]
     status: Status,
-    verdict: Option<Verdict>,
+    verdict: Verdict,
 }
 
 pub(super) fn status(args: &StatusArgs) -> Result<(), Failure> {
     let client = AdminClient::new(&args.ask.door)?;
-    let mut report: Report = client.get("status")?;
-    // Ignore errors: a node refuses the overview under an unlisted host name, and the status is still worth
-    // printing.
-    let is_needed = !args.ask.json || report.verdict.is_none();
-    let overview: Option<Overview> = is_needed.then(|| client.get("overview").ok()).flatten();
-    // Nodes of version 0.2.0 report the verdict only in the overview.
-    report.verdict = report.verdict.or_else(|| Some(overview.as_ref()?.verdict.clone()));
+    let report: Report = client.get("status")?;
     if args.ask.json {
         return print_json(&report);
     }
+    // Ignore errors: a node refuses the overview under an unlisted host name, and the status is still worth
+    // printing.
+    let overview: Option<Overview> = client.get("overview").ok();
     let flags = AdminFlags::new(&args.ask.door);
-    match &report.verdict {
-        Some(verdict) if !args.verbose && stdout().is_terminal() => {
-            summary::print(&report.status, verdict, overview.as_ref(), &flags)
-        }
-        verdict => full::print(&report.status, verdict.as_ref(), overview.as_ref(), &flags),
-    }
+    let print = if !args.verbose && stdout().is_terminal() { summary::print } else { full::print };
+    print(&report.status, &report.verdict, overview.as_ref(), &flags)
 }
 
 pub(super) fn health(door: &AdminArgs, ready: bool) -> Result<(), Failure> {

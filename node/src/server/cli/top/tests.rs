@@ -2,7 +2,7 @@ use rumour::admin::Overview;
 use serde_json::json;
 use unicode_width::UnicodeWidthStr;
 
-use super::screen::{explained_verdict_lines, render, verdict_lines};
+use super::screen::{explained_verdict_lines, render};
 
 fn crowded() -> Overview {
     let member = |number: u32| {
@@ -57,12 +57,6 @@ fn pipe_gets_everything() {
     let screen = render(&crowded(), None, usize::MAX, usize::MAX).join("\n");
     assert!(screen.contains("a-long-name-of-a-stateful-set-39"));
     assert!(!screen.contains('…'));
-}
-
-#[test]
-fn verdict_of_an_older_node_has_no_margins() {
-    let verdict = serde_json::from_str(r#"{"health": "healthy", "may_fail": 2}"#).unwrap();
-    assert_eq!(Vec::from_iter(verdict_lines(&verdict)), ["HEALTHY, 2 more may fail"]);
 }
 
 #[test]

@@ -132,5 +132,5 @@ fn release_only_worker_answers_like_a_server_in_every_variant_with_the_preset() 
 fn every_command_and_method_has_a_sample_for_workers() {
     // A help text is a constant.
     assert_commands_covered(|row| !row.name.ends_with("|help"), &commands::samples(), &[]);
-    assert_methods_covered(&calls::samples(), &[super::calls::FORMER_NAMES]);
+    assert_methods_covered(&calls::samples(), &[]);
 }

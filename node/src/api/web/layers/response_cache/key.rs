@@ -61,7 +61,7 @@ impl Target {
         let references = [header::LOCATION, header::CONTENT_LOCATION].map(|name| response.get(name));
         let paths = references.into_iter().flatten().filter_map(|it| self.resolve(it.to_str().ok()?));
         let mut tags = Vec::from_iter(paths.map(|path| self.name(prefix, &path, without_scheme)));
-        // Replicas of 0.3.0 tag a response with the host as the client wrote it.
+        // A response that 0.3.0 stored is tagged with the host as the client wrote it.
         tags.extend([self.tag(prefix), self.name(prefix, &path_of(&self.uri), <[u8]>::to_vec)]);
         tags.sort_unstable();
         tags.dedup();

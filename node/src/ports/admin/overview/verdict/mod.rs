@@ -55,8 +55,7 @@ pub struct Verdict {
     /// How many more nodes may fail before some key has no copy left, or before the majority is lost if
     /// routed commands need one.
     pub may_fail: u64,
-    /// How many more failures quorums and locks survive. Nodes before 0.5.0 do not report it.
-    #[serde(default)]
+    /// How many more failures quorums and locks survive. A node always reports it.
     pub margins: Option<Margins>,
     /// The most severe problem.
     pub cause: Option<String>,

@@ -10,7 +10,7 @@ use crate::replica::store::CURSORS_END;
 
 pub(crate) fn scan(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let cursor = cursor(args.at(1))?;
-    // Reject cursors from older releases, which would silently end the scan.
+    // No scan returns such a cursor, and it would silently end the scan.
     if cursor >= CURSORS_END {
         return Err(CommandError::Cursor);
     }

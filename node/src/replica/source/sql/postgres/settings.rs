@@ -28,9 +28,6 @@ const PARAMETERS: [(&str, &str); 12] = [
     ("options", "PGOPTIONS"),
 ];
 
-/// A parameter that URLs written for 0.2.0 may have. It has no effect, because no statement is cached.
-const OBSOLETE_PARAMETER: &str = "statement-cache-capacity";
-
 /// Variables that make libpq stricter and are not implemented here, each with the values that demand nothing more.
 const UNSUPPORTED: [(&str, &[&str]); 10] = [
     ("PGSSLCRL", &[]),
@@ -138,7 +135,7 @@ fn parameters_of(url: &str) -> Option<Parameters> {
             given.insert(name.into(), percent_decode_str(value).decode_utf8().ok()?.into());
         }
     }
-    for (name, value) in url.query_pairs().filter(|(name, _)| name != OBSOLETE_PARAMETER) {
+    for (name, value) in url.query_pairs() {
         PARAMETERS.iter().find(|(known, _)| *known == name)?;
         given.insert(name.into(), value.into());
     }

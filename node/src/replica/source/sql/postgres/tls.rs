@@ -97,8 +97,8 @@ impl Tls {
         let listed = if let Some(pem) = file {
             authorities(&pem).map_err(unusable)?
         } else if self.mode == Mode::VerifyFull {
-            // libpq requires `sslrootcert=system` to use the system roots. URLs written for 0.2.0 lack it,
-            // and the host name is checked.
+            // libpq requires `sslrootcert=system` to use the system roots. They are safe without it here,
+            // because the host name is checked.
             rustls_native_certs::load_native_certs().certs
         } else if self.mode == Mode::VerifyCa {
             return Err("this sslmode needs root certificates: add sslrootcert=FILE to the URL, \
