@@ -87,12 +87,12 @@ pub use base::consistency;
 pub use base::keyspace_events::{KeyspaceEvents, UnknownEventClass};
 pub use base::partition::{Partition, UnknownPartition};
 pub use base::route::{Route, UnknownRoute};
+#[doc(hidden)]
+pub use base::secrets;
 pub use base::shutdown::shutdown_signal;
 #[doc(inline)]
 pub use base::traces;
 pub use base::version::{COMMIT, VERSION};
-#[doc(hidden)]
-pub use base::{secrets, text};
 #[doc(no_inline)]
 pub use bytes::Bytes;
 #[doc(inline)]

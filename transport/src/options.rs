@@ -60,7 +60,7 @@ impl FromStr for Congestion {
     type Err = UnknownCongestion;
 
     fn from_str(name: &str) -> Result<Self, Self::Err> {
-        match name {
+        match name.to_ascii_lowercase().as_str() {
             "cubic" => Ok(Self::Cubic),
             "bbr" => Ok(Self::Bbr),
             _ => Err(UnknownCongestion),

@@ -28,7 +28,7 @@ pub mod secrets;
 pub(crate) mod shutdown;
 pub(crate) mod slot_locks;
 pub(crate) mod standstill;
-pub mod text;
+pub(crate) mod text;
 pub(crate) mod timeouts;
 pub mod traces;
 #[cfg(test)]

@@ -1,33 +1,22 @@
-//! Handles line endings and look-alike characters in hand-edited files.
-//!
-//! The `rumour` binary shares this with the library. It is not part of the public API.
-
-/// Returns the lines of a text, which may end in LF, CRLF or CR.
-pub fn lines(text: &str) -> impl Iterator<Item = &str> {
-    text.split('\n').flat_map(|line| line.trim_end_matches('\r').split('\r'))
-}
+//! Names the characters that a reader cannot see in a hand-edited file, so that an error can point at them.
 
 /// Returns whether a character has zero width. Joiners are not included, because some scripts need them.
-#[must_use]
-pub fn is_invisible(c: char) -> bool {
+pub(crate) fn is_invisible(c: char) -> bool {
     matches!(c, '\u{AD}' | '\u{200B}' | '\u{200E}' | '\u{200F}' | '\u{202A}'..='\u{202E}' | '\u{2060}' | '\u{2066}'..='\u{2069}' | '\u{FEFF}')
 }
 
 /// Whether a character is a space of any kind, or invisible.
-#[must_use]
-pub fn is_blank(c: char) -> bool {
+pub(crate) fn is_blank(c: char) -> bool {
     c.is_whitespace() || is_invisible(c)
 }
 
 /// Whether a word processor may have put this character in place of `"` or `'`.
-#[must_use]
-pub fn is_typographic_quote(c: char) -> bool {
+pub(crate) fn is_typographic_quote(c: char) -> bool {
     matches!(c, '\u{2018}'..='\u{201F}' | '«' | '»')
 }
 
 /// Names the first character of a text that is invisible or looks like an ASCII one, as in "a no-break space (U+00A0)".
-#[must_use]
-pub fn look_alike(text: &str) -> Option<String> {
+pub(crate) fn look_alike(text: &str) -> Option<String> {
     text.chars().filter(|c| !c.is_ascii()).find_map(|c| {
         let name = match c {
             '\u{A0}' | '\u{202F}' => "a no-break space",
@@ -44,7 +33,6 @@ pub fn look_alike(text: &str) -> Option<String> {
 
 /// Returns a suffix for an error message that names the first [look-alike](look_alike) in `text`, or an empty
 /// string.
-#[must_use]
-pub fn look_alike_note(text: &str) -> String {
+pub(crate) fn look_alike_note(text: &str) -> String {
     look_alike(text).map_or_default(|name| format!("; it contains {name}, so type it again"))
 }

@@ -49,7 +49,7 @@ impl std::str::FromStr for Replicas {
     type Err = UnknownReplicas;
 
     fn from_str(text: &str) -> Result<Self, UnknownReplicas> {
-        match text {
+        match text.to_ascii_lowercase().as_str() {
             "all" => Ok(Self::All),
             count => count.parse().map(Self::Count).map_err(|_| UnknownReplicas(text.to_owned())),
         }

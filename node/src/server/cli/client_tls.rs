@@ -40,8 +40,8 @@ impl ClientCertificate {
 
 /// Reads a client's certificate chain and private key.
 pub(super) fn read_identity(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>, Failure> {
-    let certificate_pem = text_file::read(certificate, "the client's certificate")?;
-    let key_pem = text_file::read(key, "the client's private key")?;
+    let certificate_pem = text_file::read_pem(certificate, "the client's certificate")?;
+    let key_pem = text_file::read_pem(key, "the client's private key")?;
     let own = OwnCertificate::from_pem(certificate_pem.as_bytes(), key_pem.as_bytes()).map_err(|error| {
         Failure::failed(format!("cannot use {} with {}: {error}", certificate.display(), key.display()))
     })?;
@@ -49,6 +49,6 @@ pub(super) fn read_identity(certificate: &Path, key: &Path) -> Result<Arc<Certif
 }
 
 pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
-    certificates::authorities(text_file::read(path, "the CA certificates")?.as_bytes())
+    certificates::authorities(text_file::read_pem(path, "the CA certificates")?.as_bytes())
         .map_err(|error| Failure::failed(format!("{}: {error}", path.display())))
 }

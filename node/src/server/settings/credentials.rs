@@ -36,9 +36,9 @@ impl CredentialFiles {
         Ok(match self {
             Self::Key(path) => Credentials::ClusterKey(read_keys(path)?),
             Self::Certificates { certificate, key, ca } => Credentials::Certificates {
-                certificate: text_file::read(certificate, "the certificate")?,
-                key: text_file::read(key, "the certificate's private key")?,
-                ca: text_file::read(ca, "the CA certificates")?,
+                certificate: text_file::read_pem(certificate, "the certificate")?,
+                key: text_file::read_pem(key, "the certificate's private key")?,
+                ca: text_file::read_pem(ca, "the CA certificates")?,
             },
         })
     }

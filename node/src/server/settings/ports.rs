@@ -228,9 +228,12 @@ fn tls(
     };
     let read = move || {
         Ok(TlsPem {
-            certificate: text_file::read(&certificate, &format!("the {what}"))?,
-            key: text_file::read(&key, &format!("the private key of the {what}"))?,
-            client_ca: ca.as_ref().map(|ca| text_file::read(ca, "the client CA certificates")).transpose()?,
+            certificate: text_file::read_pem(&certificate, &format!("the {what}"))?,
+            key: text_file::read_pem(&key, &format!("the private key of the {what}"))?,
+            client_ca: ca
+                .as_ref()
+                .map(|ca| text_file::read_pem(ca, "the client CA certificates"))
+                .transpose()?,
         })
     };
     let pem = read()?;

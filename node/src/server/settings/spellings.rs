@@ -1,5 +1,4 @@
-//! Warnings about valid values that probably do not mean what their author intended. They keep their meaning,
-//! because releases accepted them.
+//! Warnings about valid values that probably do not mean what their author intended.
 
 use clap::builder::Str;
 
@@ -19,7 +18,7 @@ pub fn warnings(settings: &Merged) -> Vec<String> {
         let Some((values, _)) = settings.written.0.get(key) else { continue };
         let Some(value) = values.first().and_then(|value| value.to_str()) else { continue };
         let kind = arg.get_value_names().unwrap_or_default().first().map_or("", Str::as_str);
-        warnings.extend(text_problem(key, kind, value).map(|problem| format!("the setting {key} {problem}")));
+        warnings.extend(text_problem(kind, value).map(|problem| format!("the setting {key} {problem}")));
     }
     let is_silent =
         |events: KeyspaceEvents| events != KeyspaceEvents::default() && !events.has('K') && !events.has('E');
@@ -61,7 +60,7 @@ fn size_warnings(args: &RunArgs) -> Vec<String> {
 }
 
 /// `kind` is the placeholder of the value in the help.
-fn text_problem(key: &str, kind: &str, value: &str) -> Option<&'static str> {
+fn text_problem(kind: &str, value: &str) -> Option<&'static str> {
     let is_stray =
         |c: char| matches!(c, '"' | '\'') || text::is_typographic_quote(c) || text::is_invisible(c);
     match kind {
@@ -71,18 +70,8 @@ fn text_problem(key: &str, kind: &str, value: &str) -> Option<&'static str> {
         "ZONE" if value.contains(is_stray) => {
             Some("has a quote or an invisible character, which is part of the zone's name")
         }
-        // `accept_loss_after` has always read `M` as minutes.
-        "TIME" if key != "accept_loss_after" && has_months(value) => {
-            Some("has the unit M, which means months: write m for minutes, or months")
-        }
         _ => None,
     }
-}
-
-fn has_months(time: &str) -> bool {
-    // A time such as `1H30M` is valid only in lower case, where it has minutes.
-    humantime::parse_duration(time.trim()).is_ok()
-        && time.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M")
 }
 
 #[cfg(test)]
@@ -103,7 +92,6 @@ mod tests {
             ("--max-memory=512", "max_memory is only 512 bytes"),
             ("--disk-write-rate=0", "nothing is written"),
             ("--lua-memory-limit=0", "4mib"),
-            ("--rebalance-after=5M", "months"),
             ("--snapshots=saved\n", "whitespace"),
             ("--zone=\"west\"", "quote"),
             ("--notify-keyspace-events=ex", "publishes nothing"),
@@ -111,13 +99,7 @@ mod tests {
             let said = warnings_for(flag);
             assert!(said.len() == 1 && said[0].contains(expected), "{flag}: {said:?}");
         }
-        for flag in [
-            "--max-memory=0",
-            "--rebalance-after=1H30M",
-            "--accept-loss-after=5M",
-            "--zone=west\n",
-            "--notify-keyspace-events=Ex",
-        ] {
+        for flag in ["--max-memory=0", "--zone=west\n", "--notify-keyspace-events=Ex"] {
             let said = warnings_for(flag);
             assert!(said.is_empty(), "{flag}: {said:?}");
         }

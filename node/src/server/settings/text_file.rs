@@ -1,7 +1,7 @@
-//! Reads hand-written text files: UTF-8 or UTF-16, with or without a byte order mark, and with optional
-//! quotes around values.
+//! Reads hand-written text files: UTF-8, or UTF-16 with a byte order mark.
 
-use std::fs::OpenOptions;
+use std::fs::{File, OpenOptions};
+use std::io::Read;
 #[cfg(unix)]
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -11,8 +11,22 @@ use rumour_transport::ClusterKey;
 use super::SettingsError;
 use crate::base::{secrets, text};
 
+/// The size of the largest file that is read. A larger one was named by mistake.
+const BYTES_LIMIT: u64 = 16 << 20;
+
 /// Reads a file as text. `what` describes its contents in error messages.
 pub fn read(path: &Path, what: &str) -> Result<String, SettingsError> {
+    read_or_advise(path, what, "save the file as UTF-8, with LF or CRLF at the ends of its lines")
+}
+
+/// Reads a file with certificates or a private key.
+pub fn read_pem(path: &Path, what: &str) -> Result<String, SettingsError> {
+    let advice = "give a PEM file; convert a binary certificate with `openssl x509 -inform der`, a key with \
+                  `openssl pkey -inform der`, and a bundle with `openssl pkcs12 -nodes`";
+    read_or_advise(path, what, advice)
+}
+
+fn read_or_advise(path: &Path, what: &str, advice: &str) -> Result<String, SettingsError> {
     let failed = |error: &dyn std::fmt::Display| {
         SettingsError::failed(if secrets::is_evidently_path(path) {
             format!("cannot read {what} from {}: {error}", path.display())
@@ -29,12 +43,21 @@ pub fn read(path: &Path, what: &str) -> Result<String, SettingsError> {
             if name.trim().len() < name.len() { "; the path begins or ends with whitespace" } else { "" };
         format!("{spaces}{}", text::look_alike_note(&name))
     };
-    let bytes = std::fs::read(path).map_err(|error| failed(&format_args!("{error}{}", note())))?;
-    decode(&bytes).map_err(|line| if is_der(&bytes) {
-failed(&"it is binary (DER or PKCS #12), not PEM: convert a certificate with `openssl x509 -inform der`, a key with `openssl pkey -inform der`, a bundle with `openssl pkcs12 -nodes`")
-} else {
-failed(&format_args!("line {line} is in another encoding, such as Windows-1252, or mixes UTF-8 and UTF-16: save the file as UTF-8"))
-})
+    let mut bytes = Vec::new();
+    File::open(path)
+        .and_then(|file| file.take(BYTES_LIMIT + 1).read_to_end(&mut bytes))
+        .map_err(|error| failed(&format_args!("{error}{}", note())))?;
+    if bytes.len() as u64 > BYTES_LIMIT {
+        return Err(failed(&format_args!(
+            "it is larger than {} MiB; is this the right file?",
+            BYTES_LIMIT >> 20
+        )));
+    }
+    decode(&bytes).map_err(|line| {
+        failed(&format_args!(
+            "line {line} is not text in UTF-8, or in UTF-16 with a byte order mark: {advice}"
+        ))
+    })
 }
 
 /// Reads a file that holds exactly one key, in the format of `rumour keygen`.
@@ -93,53 +116,29 @@ pub fn private(options: &mut OpenOptions) -> &mut OpenOptions {
     options
 }
 
-/// Decodes UTF-8 or UTF-16. The error is the number of the first undecodable line. Other encodings are not
-/// guessed, because a wrong guess would alter a password.
+/// Decodes UTF-8, or UTF-16 with a byte order mark. The error is the number of the first line that is not text.
 fn decode(bytes: &[u8]) -> Result<String, usize> {
-    // Undecodable input becomes NUL, which is not valid in a text file either.
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| -> String {
-        let (units, rest) = bytes.as_chunks::<2>();
-        let units = units.iter().map(|bytes| unit(*bytes)).chain(rest.iter().map(|_| 0));
-        char::decode_utf16(units).map(|c| c.unwrap_or('\0')).collect()
-    };
-    // Without a byte order mark, UTF-16 is detected by the zero byte in each ASCII character.
-    let is_mostly_zero =
-        |half: usize| bytes.iter().skip(half).step_by(2).filter(|byte| **byte == 0).count() * 4 > bytes.len();
-    let text = match bytes {
-        [0xFF, 0xFE, ..] => utf16(bytes, u16::from_le_bytes),
-        [0xFE, 0xFF, ..] => utf16(bytes, u16::from_be_bytes),
-        _ if is_mostly_zero(1) => utf16(bytes, u16::from_le_bytes),
-        _ if is_mostly_zero(0) => utf16(bytes, u16::from_be_bytes),
-        _ => bytes
-            .utf8_chunks()
-            .flat_map(|chunk| [chunk.valid(), if chunk.invalid().is_empty() { "" } else { "\0" }])
-            .collect(),
-    };
-    let undecoded = text::lines(&text).position(|line| line.contains('\0'));
-    match undecoded {
-        Some(at) => Err(at + 1),
-        None => Ok(text.strip_prefix('\u{FEFF}').unwrap_or(&text).to_owned()),
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    // UTF-16 without a mark is valid UTF-8 with NULs, which would end up in a password. After a lone carriage return,
+    // a comment would swallow the next line.
+    let is_wrong = |c| matches!(c, '\0' | '\r') || is_malformed && c == char::REPLACEMENT_CHARACTER;
+    match text.lines().position(|line| line.contains(is_wrong)) {
+        Some(index) => Err(index + 1),
+        None => Ok(text.into_owned()),
     }
 }
 
-/// Returns whether the bytes start like an ASN.1 sequence, either with a long-form length or with a short one
-/// that matches the file size.
-fn is_der(bytes: &[u8]) -> bool {
-    matches!(bytes, [0x30, length, rest @ ..] if matches!(length, 0x80..=0x83) || usize::from(*length) == rest.len())
-}
-
-/// Returns the single value in a file, without surrounding spaces and quotes. Spaces just inside plain quotes
-/// are also removed, for compatibility with 0.2.0.
+/// Returns the single value in a file, without surrounding spaces and quotes.
 pub fn word(file: &str) -> &str {
     let word = file.trim_matches(text::is_blank);
     let quoted = |quote: char| word.strip_circumfix(quote, quote);
     let typographic = || word.strip_circumfix(text::is_typographic_quote, text::is_typographic_quote);
-    quoted('"').or_else(|| quoted('\'')).map(str::trim).or_else(typographic).unwrap_or(word)
+    quoted('"').or_else(|| quoted('\'')).or_else(typographic).unwrap_or(word)
 }
 
 /// Returns the keys or tokens in a file with their line numbers, skipping empty lines and comments.
 fn words(file: &str) -> impl Iterator<Item = (usize, &str)> {
-    let words = text::lines(file).map(|line| word(line).trim_matches(text::is_blank));
+    let words = file.lines().map(|line| word(line).trim_matches(text::is_blank));
     (1..).zip(words).filter(|(_, word)| !word.is_empty() && !word.starts_with('#'))
 }
 
@@ -170,13 +169,15 @@ mod tests {
         for bytes in ["clé\r\n".as_bytes(), "\u{FEFF}clé\r\n".as_bytes(), &little, &big] {
             assert_eq!(decode(bytes).as_deref(), Ok("clé\r\n"));
         }
-        assert_eq!(decode(b"\rcl\xE9"), Err(2));
+        assert_eq!(decode(b"\ncl\xE9"), Err(2));
+        assert_eq!(decode(b"a\r\nb\rc"), Err(2));
+        assert_eq!(decode(b"a\0b\0"), Err(1));
         assert_eq!(decode(&little[..5]), Err(1));
     }
 
     #[test]
     fn word_strips_surrounding_quotes_and_whitespace() {
-        for text in ["open sesame\n", "\"open sesame\" \r\n", " 'open sesame'", "' open sesame '"] {
+        for text in ["open sesame\n", "\"open sesame\" \r\n", " 'open sesame'"] {
             assert_eq!(word(text), "open sesame");
         }
         assert_eq!((word("\""), word("'a\"")), ("\"", "'a\""));

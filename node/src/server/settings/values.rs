@@ -9,13 +9,13 @@ use clap::{Arg, Command};
 
 use crate::base::text::is_blank;
 
-/// A parser that ignores surrounding whitespace, and tries lower case if the value is invalid as written.
+/// A parser that ignores surrounding whitespace.
 ///
 /// Paths do not use it, because a space can be part of a file name.
 #[derive(Clone)]
-pub(super) struct Lenient<P>(pub(super) P);
+pub(super) struct Trimmed<P>(pub(super) P);
 
-impl<P: TypedValueParser> TypedValueParser for Lenient<P> {
+impl<P: TypedValueParser> TypedValueParser for Trimmed<P> {
     type Value = P::Value;
 
     fn parse_ref(
@@ -25,9 +25,7 @@ impl<P: TypedValueParser> TypedValueParser for Lenient<P> {
         value: &OsStr,
     ) -> Result<Self::Value, clap::Error> {
         let value = value.to_str().map_or(value, |text| OsStr::new(text.trim()));
-        let parse = |value: &OsStr| self.0.parse_ref(command, arg, value);
-        // The original case comes first: names are case-sensitive, and `1M` is not `1m`.
-        parse(value).or_else(|error| parse(value.to_ascii_lowercase().as_os_str()).map_err(|_| error))
+        self.0.parse_ref(command, arg, value)
     }
 
     fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
@@ -83,6 +81,9 @@ mod tests {
             ("max_nodes", "3\n", "3"),
             ("max_memory", "4096\n", "4096"),
             ("lease_limit", "30S", "30s"),
+            ("snapshot_every", "1H30M", "90m"),
+            ("eviction", "ALLKEYS-LRU", "allkeys-lru"),
+            ("redis_keys", "NODE", "node"),
             ("log_json", "true\r", "true"),
         ] {
             let name = format!("RUMOUR_{}", key.to_uppercase());

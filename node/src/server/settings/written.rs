@@ -19,6 +19,7 @@ use super::args::RunArgs;
 use super::config_file::{self, ConfigFile, RedisConf, TABLES};
 use super::preset::Preset;
 use super::{SettingsError, text_file};
+use crate::base::text::look_alike_note;
 
 const DEFAULT_PATH: &str = "rumour.toml";
 
@@ -97,10 +98,7 @@ impl Written {
                 conf.advice(|key, value| values_of(key, &value.into()).is_ok())
             )));
         }
-        let merged = config_file::clean(text).and_then(|text| {
-            let table = DeTable::parse(&text).map_err(|error| config_file::locate(&text, &error))?;
-            self.with_table(&table, &text)
-        });
+        let merged = config_file::parse(text).and_then(|table| self.with_table(&table, text));
         merged.map_err(|(line, problem)| {
             SettingsError::usage(format!("{} line {line}: {problem}", path.display()))
         })
@@ -188,13 +186,11 @@ fn values_of(key: &str, value: &toml::Value) -> Result<Vec<OsString>, String> {
         Some(values) => values.iter().map(text).collect::<Result<_, _>>()?,
         None => vec![text(value)?],
     };
-    let parse = |values: Vec<OsString>| {
-        Written([(key.to_owned(), (values.clone(), Source::File))].into()).parse().map(|_| values)
-    };
-    // Try the original case before lower case: names and paths are case-sensitive, and `1M` is not `1m`.
-    let lower = values.iter().map(|value| value.to_ascii_lowercase()).collect();
-    let note = crate::base::text::look_alike_note(&values.join("".as_ref()).to_string_lossy());
-    parse(values).or_else(|why| parse(lower).map_err(|_| format!("{key} is invalid: {why}{note}")))
+    Written([(key.to_owned(), (values.clone(), Source::File))].into()).parse().map_err(|why| {
+        let note = look_alike_note(&values.join("".as_ref()).to_string_lossy());
+        format!("{key} is invalid: {why}{note}")
+    })?;
+    Ok(values)
 }
 
 #[cfg(test)]

@@ -46,12 +46,12 @@ fn max_memory_of_zero_is_no_limit() {
 }
 
 #[test]
-fn check_warns_about_an_ambiguous_value() {
+fn check_refuses_an_ambiguous_time() {
     let dir = TempDir::new();
     keygen(&dir, "cluster.key");
     let mut check = rumour(dir.path(), &["config", "check", "--name", "a", "--key-file", "cluster.key"]);
     let said = printed_by(check.env("RUMOUR_REBALANCE_AFTER", "5M"));
-    assert_contains(&said, &["are valid", "rebalance_after", "months"]);
+    assert_contains(&said, &["rebalance-after", "write m for minutes, or months"]);
 }
 
 #[test]

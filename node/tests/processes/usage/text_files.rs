@@ -1,5 +1,5 @@
-//! Tests that a file that was pasted or saved in an unusual way is read like a clean one, or rejected with
-//! its line and the cause.
+//! Tests that a file as editors save it is read like a clean one, and that any other is rejected with its line and the
+//! cause.
 
 use serde_json::Value;
 
@@ -19,16 +19,15 @@ fn printed(dir: &TempDir, settings: &[u8]) -> Result<Value, String> {
 }
 
 #[test]
-fn pasted_settings_mean_the_same_and_quoted_text_is_kept() {
+fn saved_settings_mean_the_same_and_quoted_text_is_kept() {
     let dir = TempDir::new();
     let clean = Ok(printed(&dir, SETTINGS.as_bytes()).unwrap());
+    let marked = format!("\u{FEFF}{SETTINGS}");
     for variant in [
-        SETTINGS.replace(' ', "\u{A0}").into_bytes(),
-        SETTINGS.replace(" =", "\u{200B} =").replace('\n', "\u{202F}\n\u{FEFF}").into_bytes(),
-        SETTINGS.replace('\n', "\r").into_bytes(),
-        SETTINGS.replace('\n', "\r\r\n").into_bytes(),
-        utf16(SETTINGS, u16::to_le_bytes),
-        utf16(SETTINGS, u16::to_be_bytes),
+        SETTINGS.replace('\n', "\r\n").into_bytes(),
+        marked.clone().into_bytes(),
+        utf16(&marked, u16::to_le_bytes),
+        utf16(&marked, u16::to_be_bytes),
     ] {
         assert_eq!(printed(&dir, &variant), clean, "{}", variant.escape_ascii());
     }
@@ -39,7 +38,7 @@ fn pasted_settings_mean_the_same_and_quoted_text_is_kept() {
         (format!("\"\"\"\n\"{odd}\"\"\"\""), format!("\"{odd}\"")),
         (format!("'''{odd}'{odd}'''"), format!("{odd}'{odd}")),
     ] {
-        let text = SETTINGS.replace("'n:'", &format!("{quoted}\u{A0}# \u{201C}"));
+        let text = SETTINGS.replace("'n:'", &format!("{quoted} # \u{201C}"));
         assert_eq!(printed(&dir, text.as_bytes()).unwrap()["namespaces"][0]["prefix"], meant);
     }
 }
@@ -58,15 +57,24 @@ fn keywords_in_settings_may_be_capitalised_and_names_keep_their_case() {
 fn unusable_text_is_named_with_its_line_and_cause() {
     let dir = TempDir::new();
     let key = std::fs::read_to_string(keygen(&dir, "cluster.key")).unwrap();
-    let dashed = format!("# Ours.\r{}", key.replace('-', "\u{2011}"));
-    let cases: [(&str, &[u8], [&str; 2]); 14] = [
+    let dashed = format!("# Ours.\n{}", key.replace('-', "\u{2011}"));
+    let unmarked = utf16("sesame\n", u16::to_le_bytes);
+    let too_large = vec![b'#'; (16 << 20) + 1];
+    let cases: [(&str, &[u8], [&str; 2]); 21] = [
+        ("--config", &too_large, ["file", "16 MiB"]),
+        ("--redis-users-file", &too_large, ["file", "16 MiB"]),
+        ("--redis-password-file", &unmarked, ["line 1", "byte order mark"]),
+        ("--config", "\nzone\u{A0}= 'sesame'".as_bytes(), ["line 2", "no-break space"]),
+        ("--config", b"# Ours.\rzone = 'sesame'\r", ["line 1", "LF or CRLF"]),
+        ("--redis-users-file", b"user a on\n# Ours.\ruser b >sesame\n", ["line 2", "LF or CRLF"]),
+        ("--redis-users-file", "user\u{A0}a on >sesame".as_bytes(), ["line 1", "no-break space"]),
         ("--config", br#"zone = "C:\Users\sesame""#, ["line 1", "single quotes"]),
-        ("--config", "\rzone = \u{201C}sesame\u{201D}".as_bytes(), ["line 2", "typographic quote"]),
+        ("--config", "\nzone = \u{201C}sesame\u{201D}".as_bytes(), ["line 2", "typographic quote"]),
         ("--config", "\nzone = \"sesame\u{201D}\n".as_bytes(), ["line 2", "typographic quote"]),
         ("--config", "\nreplicas = '3\u{200B}'".as_bytes(), ["line 2", "U+200B"]),
         ("--config", "redis_password_file = 'cluster.key\u{200B}'".as_bytes(), ["cluster.key", "U+200B"]),
-        ("--config", b"\r\n\r\n# Caf\xE9\r\n", ["line 3", "Windows-1252"]),
-        ("--redis-users-file", b"# Users.\ruser a on\ruser b sesame\r", ["line 3", "word 3"]),
+        ("--config", b"\r\n\r\n# Caf\xE9\r\n", ["line 3", "save the file as UTF-8"]),
+        ("--redis-users-file", b"# Users.\r\nuser a on\r\nuser b sesame\r\n", ["line 3", "word 3"]),
         ("--redis-users-file", "\nuser a on >sesame\u{A0}~*".as_bytes(), ["line 2", "no-break space"]),
         ("--redis-users-file", "user a on ~a:\u{200B}*".as_bytes(), ["line 1", "U+200B"]),
         ("--redis-users-file", "user a on +@all \u{2013}@admin".as_bytes(), ["line 1", "typographic dash"]),
@@ -84,22 +92,19 @@ fn unusable_text_is_named_with_its_line_and_cause() {
         }
         let said = String::from_utf8(run(dir.path(), &args).stderr).unwrap();
         if !expected.iter().all(|part| said.contains(part)) || said.contains("sesame") {
-            wrong.push(format!("{flag} {}: {said}", contents.escape_ascii()));
+            wrong.push(format!("{flag} {}: {said}", contents[..contents.len().min(80)].escape_ascii()));
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 #[test]
-fn pasted_users_tokens_and_keys_work() {
+fn saved_users_and_pasted_tokens_and_keys_work() {
     let dir = TempDir::new();
     let key = std::fs::read_to_string(keygen(&dir, "cluster.key")).unwrap();
-    let key = dir.write("pasted.key", &format!("# Ours.\r\u{201C}{}\u{201D}\u{200B}\r", key.trim()));
-    dir.write("tokens", "\u{200B}# Ours.\r\u{2018}token\u{2019}\u{A0}\r");
-    dir.write(
-        "users",
-        "# Ours.\r\u{FEFF}USER\u{A0}app\u{200B} ON\u{A0}>s\u{201C}é ~app:*\u{A0}+@ALL\u{200B}\r",
-    );
+    let key = dir.write("pasted.key", &format!("# Ours.\r\n\u{201C}{}\u{201D}\u{200B}\r\n", key.trim()));
+    dir.write("tokens", "\u{200B}# Ours.\n\u{2018}token\u{2019}\u{A0}\n");
+    dir.write("users", "\u{FEFF}# Ours.\r\nUSER\tapp ON >s\u{201C}é ~app:* +@ALL\r\n");
     let node = Spec::new(&dir, "a", &key)
         .with("--snapshots", "snapshots")
         .with("--snapshot-key-file", "pasted.key")
@@ -118,7 +123,7 @@ fn pasted_users_tokens_and_keys_work() {
 fn pasted_password_keeps_what_is_between_its_quotes() {
     let dir = TempDir::new();
     let password = " open\u{A0}sesame\u{200B}";
-    let text = format!("\u{200B}\u{201C}{password}\u{201D}\r\n");
+    let text = format!("\u{FEFF}\u{200B}\u{201C}{password}\u{201D}\r\n");
     std::fs::write(dir.path().join("password"), utf16(&text, u16::to_le_bytes)).unwrap();
     let node = Spec::keyed(&dir, "a").with("--redis-password-file", "password").serve();
     assert_eq!(node.client().call(&[b"AUTH", password.as_bytes()]), Reply::ok());

@@ -65,9 +65,8 @@ fn read_text(path: &Path, what: &str) -> Result<String, String> {
 
 /// Parses a scenario. `config` is relative to `folder`, and is refused without one.
 pub(super) fn parse(name: &str, text: &str, folder: Option<&Path>) -> Result<StudyPlan, FileError> {
-    let text = &config_file::clean(text).map_err(|error| Source { name, text }.at_line(error))?;
     let source = Source { name, text };
-    let mut root = DeTable::parse(text).map_err(|error| source.invalid(&error))?;
+    let mut root = config_file::parse(text).map_err(|error| source.at_line(error))?;
     normalize_keys(source, root.get_mut())?;
     let file =
         File::deserialize(toml::Deserializer::from(root.clone())).map_err(|error| source.invalid(&error))?;

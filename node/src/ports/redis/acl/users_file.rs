@@ -8,9 +8,9 @@ use crate::base::text;
 
 pub(super) fn parse(file: &str) -> Result<BTreeMap<String, User>, UsersError> {
     let mut users = BTreeMap::new();
-    for (line, number) in text::lines(file).zip(1..) {
+    for (line, number) in file.lines().zip(1..) {
         let wrong = |problem: String| UsersError::Line { line: number, problem };
-        let words = words(line);
+        let words = Vec::from_iter(line.split_ascii_whitespace());
         if words.first().is_none_or(|first| first.starts_with('#')) {
             continue;
         }
@@ -31,20 +31,6 @@ pub(super) fn parse(file: &str) -> Result<BTreeMap<String, User>, UsersError> {
 
 fn is_password(word: &str) -> bool {
     word.starts_with(['>', '<'])
-}
-
-/// Splits a line into words. Any whitespace separates words, but only ASCII whitespace ends a password.
-fn words(line: &str) -> Vec<&str> {
-    let mut rest = line.trim_start_matches(text::is_blank);
-    let mut words = Vec::new();
-    while !rest.is_empty() {
-        let is_exact = is_password(rest);
-        let end = rest.find(|c: char| if is_exact { c.is_ascii_whitespace() } else { c.is_whitespace() });
-        let (word, after) = rest.split_at(end.unwrap_or(rest.len()));
-        words.push(if is_exact { word } else { word.trim_end_matches(text::is_invisible) });
-        rest = after.trim_start_matches(text::is_blank);
-    }
-    words
 }
 
 fn user(words: &[&str]) -> Result<User, String> {

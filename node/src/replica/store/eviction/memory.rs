@@ -72,7 +72,7 @@ impl FromStr for EvictionPolicy {
     type Err = UnknownPolicy;
 
     fn from_str(text: &str) -> Result<Self, UnknownPolicy> {
-        let found = Self::ALL.into_iter().find(|policy| policy.name() == text);
+        let found = Self::ALL.into_iter().find(|policy| policy.name().eq_ignore_ascii_case(text));
         found.ok_or_else(|| UnknownPolicy(text.to_owned()))
     }
 }

@@ -15,8 +15,8 @@ Each setting of `rumour run` has a flag, an environment variable and a key in `r
 of [precedence](../operate/configuring.md). [Namespaces](namespaces.md#namespaces) and [sources](../guides/sources.md) \
 are tables that only the file has.
 
-Whitespace around a value is ignored, except in a path from a flag or a variable. Keywords may be in upper \
-case, but in most times the unit `M` means months. Commas or spaces separate the entries of a list. \
+Whitespace around a value is ignored, except in a path from a flag or a variable. Keywords and units may be in \
+upper case, but a time such as `5M` is refused, because it could mean minutes or months. Commas or spaces separate the entries of a list. \
 `rumour config check` warns about values that probably do not mean what you intend.
 
 | flag, variable and key | meaning | default |

@@ -1,6 +1,5 @@
 //! The TOML configuration file: the settings of `rumour run`, plus tables of namespaces and sources.
 
-mod cleanup;
 mod redis_conf;
 mod schema;
 mod suggestions;
@@ -14,8 +13,8 @@ use toml::Spanned;
 use toml::de::DeTable;
 
 use super::sources::SourceTable;
+use crate::base::text;
 use crate::replica::config::NamespaceSettings;
-pub use cleanup::clean;
 pub(super) use redis_conf::RedisConf;
 pub use schema::table_schemas;
 pub use suggestions::closest;
@@ -55,6 +54,15 @@ impl ConfigFile {
         entries.sort_by_key(|(.., line)| *line);
         Ok(Self { entries, namespaces: namespaces.into_iter().map(|table| table.0).collect(), sources })
     }
+}
+
+/// Parses TOML. An error has the line number and the problem.
+pub fn parse(text: &str) -> Result<Spanned<DeTable<'_>>, (usize, String)> {
+    DeTable::parse(text).map_err(|error| {
+        let (line, problem) = locate(text, &error);
+        let note = text.lines().nth(line - 1).map_or_default(text::look_alike_note);
+        (line, format!("{problem}{note}"))
+    })
 }
 
 /// Returns the number of the line that contains the byte at `offset`.

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use crate::base::text;
 use crate::server::settings::text_file;
 
 /// How the value of a directive becomes the value of a setting.
@@ -56,12 +55,12 @@ impl RedisConf {
     /// Returns `None` if the text has a line of TOML, or no directive that is known.
     pub(crate) fn recognise(file: &str) -> Option<Self> {
         let mut directives: BTreeMap<String, String> = BTreeMap::new();
-        for line in text::lines(file).map(|line| line.trim_matches(text::is_blank)) {
+        for line in file.lines().map(str::trim) {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let (name, value) = line.split_once(text::is_blank).unwrap_or((line, ""));
-            if name.contains(['=', '[']) || value.trim_start_matches(text::is_blank).starts_with('=') {
+            let (name, value) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
+            if name.contains(['=', '[']) || value.trim_start().starts_with('=') {
                 return None;
             }
             let name = name.to_ascii_lowercase();
