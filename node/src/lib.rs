@@ -208,6 +208,8 @@ pub mod internals {
         SetOptions, SlotRange, StreamWriter, ValueCopy, Version, View, Writer, element_bytes,
     };
     #[cfg(feature = "redis")]
+    pub use crate::ports::redis::protocol::inline::split_words;
+    #[cfg(feature = "redis")]
     pub use crate::ports::redis::{LocalConnection, LocalServer};
     pub use crate::replica::report::inspection::{
         Agreement, EntrySummary, Inspection, KeyCopy, KeyName, Verification,

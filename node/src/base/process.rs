@@ -1,4 +1,6 @@
 //! Process information from Linux. On other systems all values are unknown, except the machine's memory on macOS.
+//!
+//! Each figure is read by itself. `procfs` refuses a whole file that lacks one of its fields, as a sandbox's files can.
 
 use std::fs::read_to_string;
 use std::path::Path;

@@ -8,7 +8,6 @@ use std::time::Duration;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, ExtendedKeyPurpose, OtherError};
 
-use super::algorithms::signature_problem;
 use super::fields::{Fields, Purpose};
 
 pub(super) const NO_NAMES: &str = "has no subjectAltName, and its common name is ignored: issue one with the \
@@ -76,7 +75,7 @@ pub(super) fn not_valid_yet(not_before: UnixTime) -> String {
 }
 
 pub(crate) fn version_problem(der: &[u8]) -> Option<String> {
-    Fields::parse(der)?.is_version_1.then(|| VERSION_1.to_owned())
+    Fields::parse(der)?.is_version_1().then(|| VERSION_1.to_owned())
 }
 
 /// Describes the first version, key or signature that webpki does not support in the chain from `leaf` to an
@@ -89,7 +88,7 @@ pub(super) fn unsupported_in_chain(
     let mut current: &[u8] = leaf;
     for depth in 0..CHAIN_LIMIT {
         let fields = Fields::parse(current)?;
-        let is_issuer = |der: &&[u8]| Fields::parse(der).is_some_and(|other| other.subject == fields.issuer);
+        let is_issuer = |der: &&[u8]| Fields::parse(der).is_some_and(|other| other.is_issuer_of(&fields));
         let authority = authorities.iter().map(AsRef::as_ref).find(is_issuer);
         let issuer = authority.or_else(|| intermediates.iter().map(AsRef::as_ref).find(is_issuer));
         if depth > 0 && authority.is_none() && fields.is_self_issued() {
@@ -101,7 +100,7 @@ pub(super) fn unsupported_in_chain(
         let problem = version_problem(current)
             .or_else(|| fields.key_problem())
             .or_else(issuer_problem)
-            .or_else(|| signature_problem(fields.signature_algorithm));
+            .or_else(|| fields.signature_problem());
         match problem {
             Some(problem) if depth > 0 => {
                 return Some(format!("has an intermediate certificate that {problem}"));
@@ -114,6 +113,6 @@ pub(super) fn unsupported_in_chain(
 }
 
 fn date(time: UnixTime) -> String {
-    let date = der::DateTime::from_unix_duration(Duration::from_secs(time.as_secs()));
+    let date = x509_cert::der::DateTime::from_unix_duration(Duration::from_secs(time.as_secs()));
     date.map_or_else(|_| "an unknown time".to_owned(), |date| date.to_string())
 }

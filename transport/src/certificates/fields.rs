@@ -1,16 +1,13 @@
 //! The fields of an X.509 certificate that webpki does not expose, or refuses to read in version 1. Nothing here checks a signature.
 
-use std::time::Duration;
-
-use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
-use der::{Decode, Encode, Reader, SliceReader, Tagged};
 use rustls::pki_types::UnixTime;
+use x509_cert::Version;
+use x509_cert::certificate::{CertificateInner, Raw, TbsCertificateInner};
+use x509_cert::der::oid::db::rfc5280::{ID_KP_CLIENT_AUTH, ID_KP_SERVER_AUTH};
+use x509_cert::der::{Decode, Encode};
+use x509_cert::ext::pkix::{ExtendedKeyUsage, KeyUsage, SubjectAltName};
 
-use super::algorithms::{KeyKind, oid};
-
-const KEY_USAGE: &str = "2.5.29.15";
-const ALTERNATIVE_NAMES: &str = "2.5.29.17";
-const EXTENDED_KEY_USAGE: &str = "2.5.29.37";
+use super::algorithms::{KeyKind, signature_problem};
 
 /// The role of a certificate's holder in a handshake.
 #[derive(Clone, Copy)]
@@ -20,13 +17,6 @@ pub(super) enum Purpose {
 }
 
 impl Purpose {
-    fn oid(self) -> &'static str {
-        match self {
-            Self::Server => "1.3.6.1.5.5.7.3.1",
-            Self::Client => "1.3.6.1.5.5.7.3.2",
-        }
-    }
-
     /// Returns the rest of a sentence about a certificate that is not valid for this purpose.
     pub(super) fn problem(self) -> String {
         let name = match self {
@@ -37,95 +27,71 @@ impl Purpose {
     }
 }
 
-pub(super) struct Fields<'a> {
-    pub(super) is_version_1: bool,
-    pub(super) signature_algorithm: AnyRef<'a>,
-    pub(super) issuer: AnyRef<'a>,
-    pub(super) subject: AnyRef<'a>,
-    pub(super) not_before: UnixTime,
-    pub(super) not_after: UnixTime,
-    /// The encoded `SubjectPublicKeyInfo`.
-    pub(super) public_key: Vec<u8>,
-    extensions: Vec<AnyRef<'a>>,
-}
+/// The profile `Raw` accepts the overlong serial numbers that webpki accepts too.
+pub(super) struct Fields(TbsCertificateInner<Raw>);
 
-impl<'a> Fields<'a> {
-    /// Parses a DER certificate with the layout of RFC 5280, section 4.1.
-    pub(super) fn parse(der: &'a [u8]) -> Option<Self> {
-        let signed = children(*sequence(der)?.first()?)?;
-        let is_version_1 = !signed.first()?.tag().is_context_specific();
-        let [_serial, signature_algorithm, issuer, validity, subject, public_key, ref optional @ ..] =
-            signed[usize::from(!is_version_1)..]
-        else {
-            return None;
-        };
-        let [not_before, not_after] = children(validity)?[..] else { return None };
-        let extensions = optional.iter().find(|field| field.tag().number().value() == 3);
-        Some(Self {
-            is_version_1,
-            signature_algorithm,
-            issuer,
-            subject,
-            not_before: time(not_before),
-            not_after: time(not_after),
-            public_key: public_key.to_der().ok()?,
-            extensions: extensions.map_or(Some(Vec::new()), |field| sequence(field.value()))?,
-        })
+impl Fields {
+    pub(super) fn parse(der: &[u8]) -> Option<Self> {
+        Some(Self(CertificateInner::from_der(der).ok()?.tbs_certificate().clone()))
+    }
+
+    pub(super) fn is_version_1(&self) -> bool {
+        self.0.version() == Version::V1
+    }
+
+    pub(super) fn is_issuer_of(&self, other: &Self) -> bool {
+        self.0.subject() == other.0.issuer()
     }
 
     pub(super) fn is_self_issued(&self) -> bool {
-        self.issuer == self.subject
+        self.is_issuer_of(self)
+    }
+
+    pub(super) fn not_before(&self) -> UnixTime {
+        UnixTime::since_unix_epoch(self.0.validity().not_before.to_unix_duration())
+    }
+
+    pub(super) fn not_after(&self) -> UnixTime {
+        UnixTime::since_unix_epoch(self.0.validity().not_after.to_unix_duration())
+    }
+
+    /// Returns whether the certificate is for this encoded `SubjectPublicKeyInfo`.
+    pub(super) fn has_public_key(&self, key: &[u8]) -> bool {
+        self.0.subject_public_key_info().to_der().is_ok_and(|own| own == key)
     }
 
     pub(super) fn has_alternative_names(&self) -> bool {
-        self.extension(ALTERNATIVE_NAMES).is_some()
+        self.0.filter_extensions::<SubjectAltName>().next().is_some()
+    }
+
+    pub(super) fn key_kind(&self) -> KeyKind {
+        KeyKind::of(self.0.subject_public_key_info())
     }
 
     /// Returns why signatures by this certificate's key cannot be verified.
     pub(super) fn key_problem(&self) -> Option<String> {
-        KeyKind::from_public_key(&self.public_key)?.verifying_problem()
+        self.key_kind().verifying_problem()
+    }
+
+    /// Returns why the issuer's signature cannot be verified.
+    pub(super) fn signature_problem(&self) -> Option<String> {
+        signature_problem(self.0.signature())
     }
 
     /// Returns why the usage extensions forbid this purpose. An unreadable extension allows nothing.
     pub(super) fn usage_problem(&self, purpose: Purpose) -> Option<String> {
-        let is_purpose = |listed: &AnyRef<'_>| oid(*listed).as_deref() == Some(purpose.oid());
-        let lists_purpose = |value| sequence(value).is_some_and(|listed| listed.iter().any(is_purpose));
-        if !self.extension(EXTENDED_KEY_USAGE).is_none_or(lists_purpose) {
+        let wanted = match purpose {
+            Purpose::Server => ID_KP_SERVER_AUTH,
+            Purpose::Client => ID_KP_CLIENT_AUTH,
+        };
+        let purposes = self.0.get_extension::<ExtendedKeyUsage>();
+        if !purposes.is_ok_and(|found| found.is_none_or(|(_, listed)| listed.0.contains(&wanted))) {
             return Some(purpose.problem());
         }
-        // A bit string begins with the number of its unused bits. `digitalSignature` is the first bit after that.
-        let may_sign =
-            |value| AnyRef::from_der(value).is_ok_and(|bits| matches!(bits.value(), [_, 0x80..=0xFF, ..]));
+        let usage = self.0.get_extension::<KeyUsage>();
+        let may_sign = usage.is_ok_and(|found| found.is_none_or(|(_, usage)| usage.digital_signature()));
         let problem =
             "may not sign handshakes (its keyUsage lacks digitalSignature): issue one that includes it";
-        (!self.extension(KEY_USAGE).is_none_or(may_sign)).then(|| problem.to_owned())
+        (!may_sign).then(|| problem.to_owned())
     }
-
-    fn extension(&self, wanted: &str) -> Option<&'a [u8]> {
-        self.extensions.iter().find_map(|extension| match children(*extension)?[..] {
-            [id, .., value] if oid(id)? == wanted => Some(value.value()),
-            _ => None,
-        })
-    }
-}
-
-/// Returns the elements of a DER sequence.
-pub(super) fn sequence(der: &[u8]) -> Option<Vec<AnyRef<'_>>> {
-    children(AnyRef::from_der(der).ok()?)
-}
-
-pub(super) fn children(parent: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
-    let mut reader = SliceReader::new(parent.value()).ok()?;
-    let mut all = Vec::new();
-    while !reader.is_finished() {
-        all.push(reader.decode().ok()?);
-    }
-    Some(all)
-}
-
-/// Decodes a time. A time before 1970 cannot be decoded and is treated as the start of 1970.
-fn time(field: AnyRef<'_>) -> UnixTime {
-    let since_1970 = (field.decode_as().map(|time: UtcTime| time.to_unix_duration()))
-        .or_else(|_| field.decode_as().map(|time: GeneralizedTime| time.to_unix_duration()));
-    UnixTime::since_unix_epoch(since_1970.unwrap_or(Duration::ZERO))
 }

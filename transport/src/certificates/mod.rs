@@ -16,7 +16,6 @@ use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
 
-use algorithms::KeyKind;
 pub use explanation::explain;
 pub(crate) use explanation::version_problem;
 use fields::{Fields, Purpose};
@@ -62,17 +61,15 @@ impl OwnCertificate {
         let mut rest =
             pem::certificates(certificate, "the certificate file")?.ok_or(FileError::NoCertificate)?;
         let key = pem::private_key(key)?.ok_or(FileError::NoKey)?;
+        let first = rest.iter().find_map(|der| Fields::parse(der)).ok_or(FileError::NoCertificate)?;
         let signer =
-            any_supported_type(&key).map_err(|_| FileError::Unusable(KeyKind::signing_problem(&key)))?;
-        if rest.iter().all(|der| Fields::parse(der).is_none()) {
-            return Err(FileError::NoCertificate);
-        }
+            any_supported_type(&key).map_err(|_| FileError::Unusable(first.key_kind().signing_problem()))?;
         // rustls can compare the keys too, but only in certificates of version 3.
         let public_key = signer.public_key().ok_or(FileError::NoKey)?;
-        let own = position(&rest, |fields| fields.public_key == public_key.as_ref());
+        let own = position(&rest, |fields| fields.has_public_key(&public_key));
         let mut chain = vec![rest.remove(own.ok_or(FileError::KeyMismatch)?)];
         while let Some(last) = chain.last().and_then(|der| Fields::parse(der))
-            && let Some(issuer) = position(&rest, |fields| fields.subject == last.issuer)
+            && let Some(issuer) = position(&rest, |fields| fields.is_issuer_of(&last))
         {
             chain.push(rest.remove(issuer));
         }
@@ -84,7 +81,7 @@ impl OwnCertificate {
     #[must_use]
     pub fn expires_ms(&self) -> u64 {
         let all = self.certified.cert.iter().filter_map(|der| Fields::parse(der));
-        all.map(|fields| fields.not_after.as_secs() * 1_000).min().unwrap_or_default()
+        all.map(|fields| fields.not_after().as_secs() * 1_000).min().unwrap_or_default()
     }
 
     /// Returns why some clients would reject this as a server certificate, as the rest of a sentence about
@@ -95,10 +92,8 @@ impl OwnCertificate {
         version_problem(self.certified.cert.first()?)
             .or_else(|| own.usage_problem(Purpose::Server))
             .or_else(|| (!own.has_alternative_names()).then(|| explanation::NO_NAMES.to_owned()))
-            .or_else(|| (now < own.not_before).then(|| explanation::not_valid_yet(own.not_before)))
-            .or_else(|| {
-                algorithms::signature_problem(own.signature_algorithm).filter(|_| !own.is_self_issued())
-            })
+            .or_else(|| (now < own.not_before()).then(|| explanation::not_valid_yet(own.not_before())))
+            .or_else(|| own.signature_problem().filter(|_| !own.is_self_issued()))
     }
 }
 
@@ -117,6 +112,6 @@ pub fn authorities(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, FileError
     }
 }
 
-fn position(all: &[CertificateDer<'_>], is_wanted: impl Fn(&Fields<'_>) -> bool) -> Option<usize> {
+fn position(all: &[CertificateDer<'_>], is_wanted: impl Fn(&Fields) -> bool) -> Option<usize> {
     all.iter().position(|der| Fields::parse(der).is_some_and(|fields| is_wanted(&fields)))
 }

@@ -67,7 +67,7 @@ impl Verifier {
             }
             // webpki has already checked the dates at this point, but does not guarantee that order of
             // checks.
-            if (fields.not_before..=fields.not_after).contains(&now) {
+            if (fields.not_before()..=fields.not_after()).contains(&now) {
                 return fields.usage_problem(purpose).map(refusal).map_or(Ok(()), Err);
             }
         }

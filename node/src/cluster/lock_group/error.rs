@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use rumour_transport::NodeId;
 
 use super::STATE_BYTES_LIMIT;
 

@@ -1,8 +1,8 @@
 //! `rumour config-history` and `rumour forget`: show past membership changes, and remove a member manually.
 
+use reqwest::Method;
 use rumour::NodeId;
 use rumour::membership::ConfigurationChange;
-use ureq::http::Method;
 
 use super::Failure;
 use super::admin_client::AdminClient;

@@ -1,7 +1,7 @@
 //! `rumour events`: prints recent cluster events, or streams new ones.
 
+use reqwest::Method;
 use serde_json::Value;
-use ureq::http::Method;
 
 use super::admin_client::AdminClient;
 use super::args::{EventsArgs, QueryArgs};

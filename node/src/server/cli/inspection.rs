@@ -2,10 +2,10 @@
 
 use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use reqwest::Method;
 use rumour::NodeId;
 use rumour::internals::{Agreement, Inspection, KeyCopy, KeyName, Verification};
 use rumour::placement::SLOTS;
-use ureq::http::Method;
 
 use super::Failure;
 use super::admin_client::AdminClient;

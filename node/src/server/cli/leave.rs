@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use reqwest::Method;
 use rumour::admin::LeaveProgress;
-use ureq::http::Method;
 
 use super::Failure;
 use super::admin_client::AdminClient;

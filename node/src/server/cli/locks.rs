@@ -1,11 +1,11 @@
 //! `rumour locks`: shows the lock group with its holders and waiters, or resets it.
 
+use reqwest::Method;
 use rumour::NodeId;
 use rumour::admin::LockReport;
 use rumour::locks::{ClaimInfo, LockInfo};
 use rumour::status::{LockStatus, LockTable};
 use serde_json::Value;
-use ureq::http::Method;
 
 use super::Failure;
 use super::admin_client::AdminClient;

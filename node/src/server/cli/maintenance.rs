@@ -1,7 +1,7 @@
 //! `rumour maintenance`.
 
+use reqwest::Method;
 use serde_json::Value;
-use ureq::http::Method;
 
 use super::Failure;
 use super::admin_client::AdminClient;

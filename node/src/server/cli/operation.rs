@@ -1,9 +1,9 @@
 //! Runs a long operation at a node, and prints its progress.
 
+use reqwest::Method;
 use rumour::snapshot::Progress;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use ureq::http::Method;
 
 use super::Failure;
 use super::admin_client::AdminClient;

@@ -4,11 +4,11 @@
 use std::env;
 use std::path::Path;
 
+use reqwest::Method;
 use rumour::settings::node_builder::{open_snapshots, snapshot_settings};
 use rumour::settings::prefixes::restore_warning;
 use rumour::settings::written::{Source, Written};
 use rumour::snapshot::{Archive, Listed, Progress, Restored, SnapshotInfo};
-use ureq::http::Method;
 
 use super::admin_client::AdminClient;
 use super::args::{ArchiveArgs, QueryArgs, RestoreArgs, RunArgs, SnapshotCommand};

@@ -50,13 +50,15 @@ fn read(dir: &TempDir, name: &str) -> String {
 }
 
 #[test]
-fn mangled_pem_is_accepted_or_the_line_is_reported() {
+fn mangled_pem_is_refused_with_its_line_or_cause() {
     let dir = TempDir::new();
     Authority::new(&dir, "ca").issue(&dir, "a");
     let other = self_signed(&dir, "other", |_| ());
     let (pem, key, ca) = (read(&dir, "a.ca.pem"), read(&dir, "a.ca.key"), read(&dir, "ca.pem"));
-    dir.write("pasted.pem", &format!("  {}", pem.replace(' ', "\u{A0}").replace('\n', "\u{200B} \r  ")));
-    dir.write("pasted.key", &key.replace('\n', "\u{A0}\r\n"));
+    dir.write("saved.pem", &format!("\u{FEFF}Bag Attributes\r\n{}", pem.replace('\n', "\r\n")));
+    dir.write("saved.key", &format!("\u{FEFF}{}", key.replace('\n', "\r\n")));
+    dir.write("indented.pem", &format!("\n  {}", pem.replace('\n', "\n  ")));
+    dir.write("flat.key", &key.replace('\n', " "));
     dir.write("joined.pem", &format!("{}{ca}", other.trim_end()));
     dir.write("marks.pem", &format!("\u{FEFF}{other}\u{FEFF}{ca}"));
     dir.write("disabled.pem", &format!("{other}# {ca}"));
@@ -67,13 +69,16 @@ fn mangled_pem_is_accepted_or_the_line_is_reported() {
     check(
         &dir,
         &[
-            (NODE, "pasted.pem pasted.key joined.pem", ACCEPTED),
-            (&[PEERS], "a.ca.pem a.ca.key marks.pem", ACCEPTED),
+            (NODE, "saved.pem saved.key ca.pem", ACCEPTED),
+            (&[REDIS], "indented.pem a.ca.key ca.pem", "line 2 of the certificate file"),
+            (&[REDIS], "a.ca.pem flat.key ca.pem", "line 1 of the key file"),
+            (&[PEERS], "a.ca.pem a.ca.key joined.pem", "of the CA file: BEGIN needs a line of its own"),
+            (&[PEERS], "a.ca.pem a.ca.key marks.pem", "of the CA file: BEGIN needs a line of its own"),
             (&[PEERS], "a.ca.pem a.ca.key disabled.pem", "not issued by an authority in the CA file"),
             (ALL, "dashes.pem a.ca.key ca.pem", "line 2 of the certificate file"),
             (&[REDIS], "a.ca.pem a.ca.key flat.pem", "line 1 of the CA file"),
             (&[REDIS], "cut.pem a.ca.key ca.pem", "has no END line"),
-            (&[REDIS], "typo.pem a.ca.key ca.pem", "line 2 of the certificate file"),
+            (&[REDIS], "typo.pem a.ca.key ca.pem", "Base64 text in the certificate file is damaged"),
         ],
     );
 }

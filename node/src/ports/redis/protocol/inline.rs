@@ -38,6 +38,16 @@ pub(crate) fn split(line: &mut [u8], words: &mut Vec<Span>) -> Option<()> {
     }
 }
 
+/// Returns the words of a line, with the quoting of inline commands and of `redis-cli`. Returns `None` if a quote is not
+/// closed, or a closing quote does not end its word.
+#[must_use]
+pub fn split_words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let mut line = line.to_vec();
+    let mut spans = Vec::new();
+    split(&mut line, &mut spans)?;
+    Some(spans.iter().map(|span| line[span.start as usize..span.end as usize].to_vec()).collect())
+}
+
 /// Moves the text from `at` up to the closing `quote` to `end`. Single quotes allow no escape but that of the quote.
 fn unquote(line: &mut [u8], quote: u8, mut at: usize, mut end: usize) -> Option<(usize, usize)> {
     let allows_escapes = quote == b'"';
@@ -93,10 +103,7 @@ mod tests {
     use super::*;
 
     fn words(line: &str) -> Option<Vec<Vec<u8>>> {
-        let mut line = line.as_bytes().to_vec();
-        let mut spans = Vec::new();
-        split(&mut line, &mut spans)?;
-        Some(spans.iter().map(|span| line[span.start as usize..span.end as usize].to_vec()).collect())
+        split_words(line.as_bytes())
     }
 
     #[test]

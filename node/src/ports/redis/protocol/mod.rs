@@ -4,7 +4,7 @@
 mod args;
 mod buffer_budget;
 mod command_error;
-mod inline;
+pub(crate) mod inline;
 mod number;
 mod parser;
 mod protocol_error;

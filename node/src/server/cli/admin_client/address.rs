@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, UdpSocket};
 
-use ureq::http::Uri;
+use axum::http::Uri;
 
 /// A server address, parsed from a URL, `host:port`, a host or a port. `Display` omits the user and password.
 pub(in crate::cli) struct Address {

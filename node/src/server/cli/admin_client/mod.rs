@@ -5,17 +5,18 @@ pub(super) mod http;
 mod target;
 pub(super) mod tls;
 
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use reqwest::blocking::{Client, Response};
+use reqwest::{Method, StatusCode, header};
 use rumour_transport::certificates::explain;
 use rustls::CertificateError;
 use rustls::Error::{AlertReceived, InvalidCertificate, InvalidMessage};
 use serde::de::DeserializeOwned;
-use ureq::http::{Method, Request, Response, header};
-use ureq::{Agent, Body};
+use url::Url;
 
 use self::address::Address;
 use self::target::Target;
@@ -24,6 +25,8 @@ use super::client_tls::ClientCertificate;
 use super::{Failure, text_file};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Another server at the address could send an endless answer.
+const ANSWER_BYTES_LIMIT: u64 = 16 << 20;
 
 /// The node to connect to, and the credentials for it.
 #[derive(Debug, Args)]
@@ -44,7 +47,7 @@ pub(crate) struct AdminArgs {
 
 pub(super) struct AdminClient {
     address: Address,
-    agent: Agent,
+    client: Client,
     token: Option<String>,
 }
 
@@ -71,9 +74,15 @@ impl AdminClient {
             Some(path) => Some(text_file::read_tokens(path)?),
             None => token_files.iter().find_map(|path| text_file::read_tokens(path).ok()),
         };
-        let config = Agent::config_builder().timeout_connect(Some(TIMEOUT));
-        let agent = http::agent(&address.host, config, Tls { verifier: pinned.or(authorities), identity });
-        Ok(Self { address, agent, token: tokens.into_iter().flatten().next() })
+        let url =
+            Url::parse(&address.url()).map_err(|error| Failure::usage(format!("{address}: {error}")))?;
+        let mut builder = http::builder(&url, &Tls { verifier: pinned.or(authorities), identity })?;
+        // The lookup comes first, because it takes longer than the timeout after a silent name server.
+        if let (Some(name), Ok(addrs)) = (url.domain(), url.socket_addrs(|| None)) {
+            builder = builder.resolve_to_addrs(name, &addrs);
+        }
+        let client = builder.connect_timeout(TIMEOUT).build().map_err(Failure::failed)?;
+        Ok(Self { address, client, token: tokens.into_iter().flatten().next() })
     }
 
     pub(super) fn address(&self) -> &Address {
@@ -86,21 +95,18 @@ impl AdminClient {
     }
 
     pub(super) fn json<T: DeserializeOwned>(&self, method: Method, path: &str) -> Result<T, Failure> {
-        let answer = self.send(method, &format!("api/v1/{path}"), Some(TIMEOUT))?.body_mut().read_to_vec();
-        // `read_json` would compile each type's parser twice.
-        answer.map_err(io::Error::other).and_then(|json| Ok(serde_json::from_slice(&json)?)).map_err(
-            |error| {
-                Failure::failed(format!(
-                    "{}/api/v1/{path} does not answer like a rumour node: {error}",
-                    self.address
-                ))
-            },
-        )
+        let answer = read_text(self.send(method, &format!("api/v1/{path}"), Some(TIMEOUT))?);
+        answer.and_then(|json| Ok(serde_json::from_str(&json)?)).map_err(|error| {
+            Failure::failed(format!(
+                "{}/api/v1/{path} does not answer like a rumour node: {error}",
+                self.address
+            ))
+        })
     }
 
     /// Fetches text from a path relative to the root.
     pub(super) fn text(&self, path: &str) -> Result<String, Failure> {
-        self.send(Method::GET, path, Some(TIMEOUT))?.body_mut().read_to_string().map_err(Failure::failed)
+        read_text(self.send(Method::GET, path, Some(TIMEOUT))?).map_err(Failure::failed)
     }
 
     /// Streams the data of the server-sent events at a path under `/api/v1/` until the response ends.
@@ -109,65 +115,68 @@ impl AdminClient {
         method: Method,
         path: &str,
     ) -> Result<impl Iterator<Item = String> + use<>, Failure> {
-        let body = self.send(method, &format!("api/v1/{path}"), None)?.into_body();
-        let lines = BufReader::new(body.into_reader()).lines().map_while(Result::ok);
+        let body = self.send(method, &format!("api/v1/{path}"), None)?;
+        let lines = BufReader::new(body).lines().map_while(Result::ok);
         Ok(lines.filter_map(|line| line.strip_prefix("data: ").map(str::to_owned)))
     }
 
-    fn send(&self, method: Method, path: &str, within: Option<Duration>) -> Result<Response<Body>, Failure> {
-        let url = format!("{}/{path}", self.address.url());
-        let mut request = Request::builder().method(method).uri(&url);
+    fn send(&self, method: Method, path: &str, within: Option<Duration>) -> Result<Response, Failure> {
+        let mut request = self.client.request(method, format!("{}/{path}", self.address.url()));
         if let Some(token) = &self.token {
-            request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+            request = request.bearer_auth(token);
         }
-        let request = request.body(()).map_err(|error| self.failed(path, &error.into()))?;
-        // The limit leaves out the lookup of the name, which takes longer than that after a silent name server.
-        let request = self.agent.configure_request(request);
-        let request = request
-            .timeout_send_request(within)
-            .timeout_recv_response(within)
-            .timeout_recv_body(within)
-            .build();
-        let mut response = self.agent.run(request).map_err(|error| self.failed(path, &error))?;
-        if response.status().is_success() {
+        if let Some(within) = within {
+            request = request.timeout(within);
+        }
+        let response = request.send().map_err(|error| self.unanswered(path, &self.explain(&error)))?;
+        let status = response.status();
+        if status.is_success() {
             return Ok(response);
         }
-        let is_plain_text = response.body().mime_type() == Some("text/plain");
-        let text = response.body_mut().read_to_string().unwrap_or_default();
-        Err(match text.lines().next().filter(|_| is_plain_text) {
-            Some(why) => Failure::failed(why.replace(char::is_control, " ")),
-            None => self.failed(path, &ureq::Error::StatusCode(response.status().as_u16())),
+        let content_type = response.headers().get(header::CONTENT_TYPE);
+        let is_plain_text = content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/plain"));
+        let text = read_text(response).unwrap_or_default();
+        Err(match text.lines().next() {
+            Some(why) if is_plain_text => Failure::failed(why.replace(char::is_control, " ")),
+            _ if status == StatusCode::NOT_FOUND => self.unanswered(
+                path,
+                &format!("HTTP {status}; is this a node's admin address, and does it run this release?"),
+            ),
+            _ => self.unanswered(path, &format!("HTTP {status}; is this a node's admin address?")),
         })
     }
 
-    /// Returns a failure that explains why a request failed and how to fix it.
-    fn failed(&self, path: &str, error: &ureq::Error) -> Failure {
-        let why = match (tls::cause(error), error) {
-            (Some(InvalidCertificate(CertificateError::ApplicationVerificationFailure)), _) => {
+    fn unanswered(&self, path: &str, why: &str) -> Failure {
+        Failure::failed(format!("no answer from {}/{path}: {why}", self.address))
+    }
+
+    /// Returns why a request failed, and how to fix it.
+    fn explain(&self, error: &reqwest::Error) -> String {
+        let reason = http::reason(error);
+        match http::tls_error(error) {
+            Some(InvalidCertificate(CertificateError::ApplicationVerificationFailure)) => {
                 "its certificate is not the one in the local node's --admin-cert-file; pass --admin and \
                  --admin-ca-file"
                     .to_owned()
             }
-            (Some(InvalidCertificate(CertificateError::UnknownIssuer)), _) => {
+            Some(InvalidCertificate(CertificateError::UnknownIssuer)) => {
                 "its certificate comes from an unknown authority; pass the CA certificate with \
                  --admin-ca-file"
                     .to_owned()
             }
-            (Some(cause @ InvalidCertificate(_)), _) => format!("its certificate {}", explain(cause)),
-            (Some(AlertReceived(_)), _) => {
-                format!("{error}; the node may require --client-cert-file and --client-key-file")
+            Some(cause @ InvalidCertificate(_)) => format!("its certificate {}", explain(cause)),
+            Some(AlertReceived(_)) => {
+                format!("{reason}; the node may require --client-cert-file and --client-key-file")
             }
-            (Some(InvalidMessage(_)), _) => {
-                "it does not speak TLS; begin the address with http://".to_owned()
+            Some(InvalidMessage(_)) => "it does not speak TLS; begin the address with http://".to_owned(),
+            _ if http::is_not_http(error) && self.address.tls != Some(true) => {
+                format!("{reason}; is this a node's admin address, and does it speak https?")
             }
-            (_, ureq::Error::Protocol(_)) if self.address.tls != Some(true) => {
-                format!("{error}; is this a node's admin address, and does it speak https?")
-            }
-            (_, ureq::Error::StatusCode(404)) => {
-                format!("{error}; is this a node's admin address, and does it run this release?")
-            }
-            _ => format!("{error}; is the node running, and is this its admin address?"),
-        };
-        Failure::failed(format!("no answer from {}/{path}: {why}", self.address))
+            _ => format!("{reason}; is the node running, and is this its admin address?"),
+        }
     }
+}
+
+fn read_text(response: Response) -> io::Result<String> {
+    io::read_to_string(response.take(ANSWER_BYTES_LIMIT))
 }

@@ -1,9 +1,5 @@
-//! TLS for the binary's HTTP clients.
-//!
-//! ureq does not accept a custom verifier, so this module provides its own connector. It accepts the same
-//! certificates as the other ports and clients.
+//! TLS for the binary's clients. They accept the same certificates as the node's ports.
 
-use std::io::{Read, Write};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -12,12 +8,7 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{
-    CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, SignatureScheme, StreamOwned,
-};
-use ureq::unversioned::transport::{
-    Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, Transport, TransportAdapter,
-};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, SignatureScheme};
 
 use crate::cli::{Failure, client_tls};
 
@@ -43,18 +34,7 @@ pub(super) fn read_pinned(path: &Path) -> Result<Arc<dyn ServerCertVerifier>, Fa
     Ok(Arc::new(Pinned { certificates: client_tls::certificates(path)?, algorithms }))
 }
 
-/// Returns the TLS error that made a request fail, if any.
-pub(in crate::cli) fn cause(error: &ureq::Error) -> Option<&rustls::Error> {
-    match error {
-        ureq::Error::Rustls(error) => Some(error),
-        ureq::Error::Io(error) => error.get_ref()?.downcast_ref(),
-        _ => None,
-    }
-}
-
 impl Tls {
-    /// Builds the config for one TLS connection. This is done lazily so that plain HTTP works on a system
-    /// without CA certificates.
     pub(in crate::cli) fn config(&self) -> Result<ClientConfig, rustls::Error> {
         let provider = Arc::new(certificates::provider());
         let verifier: Arc<dyn ServerCertVerifier> = match &self.verifier {
@@ -112,66 +92,5 @@ impl ServerCertVerifier for Pinned {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
-    }
-}
-
-impl<Tcp: Transport> Connector<Tcp> for Tls {
-    type Out = Either<Tcp, TlsTransport>;
-
-    fn connect(
-        &self,
-        details: &ConnectionDetails<'_>,
-        tcp: Option<Tcp>,
-    ) -> Result<Option<Self::Out>, ureq::Error> {
-        let tcp = match tcp {
-            Some(tcp) if details.needs_tls() => tcp,
-            plain => return Ok(plain.map(Either::A)),
-        };
-        let host = details.uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        let name =
-            ServerName::try_from(host.to_owned()).map_err(|_| ureq::Error::Tls("invalid host name"))?;
-        let session = ClientConnection::new(self.config()?.into(), name)?;
-        let socket = TransportAdapter::new(tcp.boxed(), Arc::clone(&details.current_time));
-        let buffers =
-            LazyBuffers::new(details.config.input_buffer_size(), details.config.output_buffer_size());
-        // The first write performs the handshake.
-        Ok(Some(Either::B(TlsTransport { stream: StreamOwned::new(session, socket), buffers })))
-    }
-}
-
-pub(in crate::cli) struct TlsTransport {
-    stream: StreamOwned<ClientConnection, TransportAdapter>,
-    buffers: LazyBuffers,
-}
-
-impl std::fmt::Debug for TlsTransport {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("TlsTransport")
-    }
-}
-
-impl Transport for TlsTransport {
-    fn buffers(&mut self) -> &mut dyn Buffers {
-        &mut self.buffers
-    }
-
-    fn transmit_output(&mut self, bytes: usize, timeout: NextTimeout) -> Result<(), ureq::Error> {
-        self.stream.sock.set_timeout(timeout);
-        Ok(self.stream.write_all(&self.buffers.output()[..bytes])?)
-    }
-
-    fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, ureq::Error> {
-        self.stream.sock.set_timeout(timeout);
-        let bytes = self.stream.read(self.buffers.input_append_buf())?;
-        self.buffers.input_appended(bytes);
-        Ok(bytes > 0)
-    }
-
-    fn is_open(&mut self) -> bool {
-        self.stream.sock.get_mut().is_open()
-    }
-
-    fn is_tls(&self) -> bool {
-        true
     }
 }

@@ -1,14 +1,16 @@
 //! Sends one export request, and classifies the response as the OTLP/HTTP specification does.
 
 use std::cmp::Reverse;
+use std::io::Read;
 
+use reqwest::blocking::{Client, Response};
+use reqwest::header::{self, HeaderMap};
+use reqwest::redirect::Policy;
 use rumour_transport::certificates::explain;
 use serde_json::Value;
-use ureq::Agent;
-use ureq::http::{HeaderMap, header};
 use url::Url;
 
-use crate::cli::admin_client::tls;
+use crate::cli::admin_client::http;
 
 const RESPONSE_BYTES_LIMIT: u64 = 1 << 20;
 const MESSAGE_CHARS_LIMIT: usize = 300;
@@ -34,7 +36,20 @@ pub(super) enum Outcome {
 pub(super) struct Collector {
     pub(super) url: Url,
     pub(super) headers: HeaderMap,
-    pub(super) agent: Agent,
+    pub(super) client: Client,
+}
+
+/// Returns the redirects to follow. Others turn a POST into a GET, and another server must not receive the headers.
+pub(super) fn redirects() -> Policy {
+    Policy::custom(|attempt| {
+        let is_same_server = attempt.previous().iter().all(|url| url.origin() == attempt.url().origin());
+        let keeps_method = matches!(attempt.status().as_u16(), 307 | 308);
+        if is_same_server && keeps_method && attempt.previous().len() <= REDIRECTS_LIMIT {
+            attempt.follow()
+        } else {
+            attempt.stop()
+        }
+    })
 }
 
 impl Collector {
@@ -44,62 +59,45 @@ impl Collector {
     }
 
     pub(super) fn send(&self, body: &str) -> Outcome {
-        // At the trace level ureq logs every byte that it sends, headers included.
-        let sent = tracing::dispatcher::with_default(&tracing::Dispatch::none(), || self.post(body));
-        sent.unwrap_or_else(|error| {
-            let reason = self.loggable(&error.to_string());
-            if let Some(cause) = tls::cause(&error) {
-                let is_of_certificate = matches!(cause, rustls::Error::InvalidCertificate(_));
-                let reason = if is_of_certificate { format!("its certificate {}", explain(cause)) } else { reason };
-                return Outcome::Failed(format!(
-                    "{reason}; check the scheme, and OTEL_EXPORTER_OTLP_CERTIFICATE, _CLIENT_CERTIFICATE and _CLIENT_KEY"
-                ));
-            }
-            match error {
-                ureq::Error::Io(_)
-                | ureq::Error::Timeout(_)
-                | ureq::Error::HostNotFound
-                | ureq::Error::ConnectionFailed
-                | ureq::Error::ConnectProxyFailed(_) => Outcome::Retryable { reason, retry_after: None },
-                _ => Outcome::Failed(format!("{reason}; is this the collector's OTLP/HTTP port, usually 4318?")),
-            }
-        })
+        let request = self.client.post(self.url.clone()).header(header::CONTENT_TYPE, "application/json");
+        match request.headers(self.headers.clone()).body(body.to_owned()).send() {
+            Ok(response) => self.answered(response),
+            Err(error) => self.unanswered(&error),
+        }
     }
 
-    fn post(&self, body: &str) -> Result<Outcome, ureq::Error> {
-        let mut url = self.url.clone();
-        for _ in 0..=REDIRECTS_LIMIT {
-            let request = self.agent.post(url.as_str()).content_type("application/json");
-            let request =
-                self.headers.iter().fold(request, |request, (name, value)| request.header(name, value));
-            let (head, mut reply) = request.send(body)?.into_parts();
-            // Read the body so that the connection can be reused. The status is valid even if reading fails.
-            let reply = reply.with_config().limit(RESPONSE_BYTES_LIMIT).read_to_vec().unwrap_or_default();
-            let reply: Value = serde_json::from_slice(&reply).unwrap_or_default();
-            let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
-            let reason = || {
-                let message =
-                    reply["message"].as_str().map(|message| format!(": {}", self.loggable(message)));
-                format!("HTTP {}{}", head.status, message.unwrap_or_default())
-            };
-            return Ok(match head.status.as_u16() {
-                200..300 => self.accepted(&reply["partialSuccess"]),
-                429 | 502 | 503 | 504 => Outcome::Retryable {
-                    reason: reason(),
-                    retry_after: header(header::RETRY_AFTER).map(str::to_owned),
-                },
-                // Other redirects turn a POST into a GET, and another server must not receive the headers.
-                status @ 300..400 => match header(header::LOCATION).and_then(|to| url.join(to).ok()) {
-                    Some(to) if matches!(status, 307 | 308) && to.origin() == url.origin() => {
-                        url = to;
-                        continue;
-                    }
-                    _ => Outcome::Failed(format!("{}; configure the address that it redirects to", reason())),
-                },
-                _ => Outcome::Failed(reason()),
-            });
+    fn unanswered(&self, error: &reqwest::Error) -> Outcome {
+        let reason = self.loggable(&http::reason(error));
+        let advice =
+            "check the scheme, and OTEL_EXPORTER_OTLP_CERTIFICATE, _CLIENT_CERTIFICATE and _CLIENT_KEY";
+        match http::tls_error(error) {
+            Some(cause @ rustls::Error::InvalidCertificate(_)) => {
+                Outcome::Failed(format!("its certificate {}; {advice}", explain(cause)))
+            }
+            Some(_) => Outcome::Failed(format!("{reason}; {advice}")),
+            None if http::is_not_http(error) => {
+                Outcome::Failed(format!("{reason}; is this the collector's OTLP/HTTP port, usually 4318?"))
+            }
+            None => Outcome::Retryable { reason, retry_after: None },
         }
-        Err(ureq::Error::TooManyRedirects)
+    }
+
+    fn answered(&self, response: Response) -> Outcome {
+        let status = response.status();
+        let retry_after = response.headers().get(header::RETRY_AFTER).and_then(|value| value.to_str().ok());
+        let retry_after = retry_after.map(str::to_owned);
+        // Read the body so that the connection can be reused. The status is valid even if reading fails.
+        let reply = std::io::read_to_string(response.take(RESPONSE_BYTES_LIMIT)).unwrap_or_default();
+        let reply: Value = serde_json::from_str(&reply).unwrap_or_default();
+        let message =
+            reply["message"].as_str().map_or_default(|message| format!(": {}", self.loggable(message)));
+        let reason = format!("HTTP {status}{message}");
+        match status.as_u16() {
+            200..300 => self.accepted(&reply["partialSuccess"]),
+            429 | 502 | 503 | 504 => Outcome::Retryable { reason, retry_after },
+            300..400 => Outcome::Failed(format!("{reason}; configure the address that it redirects to")),
+            _ => Outcome::Failed(reason),
+        }
     }
 
     fn accepted(&self, partial: &Value) -> Outcome {

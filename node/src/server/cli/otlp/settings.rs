@@ -8,11 +8,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
-use ureq::Agent;
-use ureq::http::{HeaderMap, HeaderName, HeaderValue};
+use reqwest::blocking::Client;
+use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use url::Url;
 
-use super::collector::Collector;
+use super::collector::{Collector, redirects};
 use crate::cli::admin_client::address::Address;
 use crate::cli::admin_client::http;
 use crate::cli::admin_client::tls::{self, Tls};
@@ -51,13 +51,15 @@ impl Settings {
                 ));
             }
         };
-        Ok(url.filter(|_| !is_disabled()).map(|url| {
-            report_unsupported();
-            Self {
-                collector: Collector { agent: agent(&url), headers: headers(), url },
-                resource: resource(node),
-                share: args.trace_share.or_else(sampler_share).unwrap_or(DEFAULT_SHARE),
-            }
+        let Some(url) = url else { return Ok(None) };
+        if is_disabled() {
+            return Ok(None);
+        }
+        report_unsupported();
+        Ok(Some(Self {
+            collector: Collector { client: client(&url)?, headers: headers(), url },
+            resource: resource(node),
+            share: args.trace_share.or_else(sampler_share).unwrap_or(DEFAULT_SHARE),
         }))
     }
 }
@@ -207,7 +209,7 @@ fn sampler_share() -> Option<f64> {
     share
 }
 
-fn agent(url: &Url) -> Agent {
+fn client(url: &Url) -> Result<Client, Failure> {
     let timeout_ms = Variable::of_exporter("TIMEOUT").and_then(|timeout| {
         timeout.value.parse().inspect_err(|_| timeout.ignore("it is not a number of milliseconds")).ok()
     });
@@ -236,10 +238,12 @@ fn agent(url: &Url) -> Agent {
         }
         (None, None) => None,
     };
-    let config = Agent::config_builder()
+    http::builder(url, &Tls { verifier, identity })?
         .user_agent(format!("rumour/{VERSION} OTLP-Exporter-Rust"))
-        .timeout_global(timeout.filter(|timeout| !timeout.is_zero()))
-        .max_idle_age(IDLE_LIMIT)
-        .max_redirects(0);
-    http::agent(url.host_str().unwrap_or_default(), config, Tls { verifier, identity })
+        .timeout(timeout.filter(|timeout| !timeout.is_zero()))
+        .pool_idle_timeout(IDLE_LIMIT)
+        .redirect(redirects())
+        .referer(false)
+        .build()
+        .map_err(Failure::failed)
 }
