@@ -15,8 +15,8 @@
 use std::cell::{Cell, RefCell};
 use std::hash::BuildHasher;
 
-use rand::TryRngCore;
-use rand::rngs::{OsRng, SmallRng};
+use rand::TryRng;
+use rand::rngs::{SmallRng, SysRng};
 
 thread_local! {
     static STREAM: RefCell<Option<SmallRng>> = const { RefCell::new(None) };
@@ -67,8 +67,8 @@ pub fn check() -> Result<(), EntropyError> {
         return Err(EntropyError::NoHook { source_name: "std::hash::RandomState" });
     }
     let served = SERVED.get();
-    if OsRng.try_next_u64().is_err() || SERVED.get() == served {
-        return Err(EntropyError::NoHook { source_name: "rand::rngs::OsRng" });
+    if SysRng.try_next_u64().is_err() || SERVED.get() == served {
+        return Err(EntropyError::NoHook { source_name: "rand::rngs::SysRng" });
     }
     Ok(())
 }
@@ -80,7 +80,7 @@ pub fn check() -> Result<(), EntropyError> {
 #[cfg(target_os = "linux")]
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, flags: libc::c_uint) -> isize {
-    use rand::RngCore;
+    use rand::Rng;
 
     let served = STREAM.try_with(|stream| {
         let mut stream = stream.try_borrow_mut().ok()?;

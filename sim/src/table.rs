@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rumour::source::{BackingStore, BatchResult, Delete, Source, SourceError, Write, WriteMode, WriteStamp};
 use tokio::time::sleep;

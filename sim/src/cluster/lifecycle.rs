@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use rumour::internals::{Environment, Observer};
 use rumour::placement::Replicas;
 use rumour::snapshot::{RestoreOptions, Restored, SnapshotError};

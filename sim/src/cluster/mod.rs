@@ -29,7 +29,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rumour::internals::{Engine, WallClock};
 use rumour::placement::{Configuration, Lineage, RingEpoch};

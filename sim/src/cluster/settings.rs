@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use rumour::{EvictionPolicy, MemoryLimit, NodeBuilder};
 
 use super::{CLOCK_RATE_ERROR, Cluster};

@@ -6,7 +6,7 @@
 mod coverage;
 mod set;
 
-use rand::Rng;
+use rand::RngExt;
 use rumour::EvictionPolicy;
 
 pub use self::coverage::Coverage;

@@ -8,9 +8,6 @@
 //! - [`ending`]: heals the cluster, and checks that it converges
 //!
 //! A scenario imports all of these from the [`prelude`]. Rules that only one scenario checks do not belong here.
-//!
-//! Pinned seeds depend on the order of the random draws, sleeps and spawns in this module. A refactoring must keep the
-//! trace hashes of the scenarios.
 
 mod client;
 mod ending;

@@ -13,7 +13,7 @@ pub(crate) use bytes::Bytes;
 pub(crate) use futures_util::FutureExt;
 pub(crate) use futures_util::future::{join, join_all, join3, try_join, try_join_all};
 pub(crate) use parking_lot::Mutex;
-pub(crate) use rand::Rng;
+pub(crate) use rand::RngExt;
 pub(crate) use rand::rngs::SmallRng;
 pub(crate) use rand::seq::{IndexedRandom, SliceRandom};
 pub(crate) use rumour::disk::DiskSettings;

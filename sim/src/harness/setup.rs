@@ -141,7 +141,7 @@ pub(crate) fn issue(cluster: &Cluster, key: impl AsRef<[u8]>, value: impl Into<B
     value
 }
 
-pub(crate) trait DrawTime: Rng {
+pub(crate) trait DrawTime: RngExt {
     /// Draws a duration from a range of milliseconds.
     fn millis(&mut self, range: impl SampleRange<u64>) -> Duration {
         Duration::from_millis(self.random_range(range))

@@ -143,7 +143,7 @@ async fn amnesia(world: World, nodes: usize) -> Figures {
 async fn lose_some(cluster: &Cluster, rng: &mut SmallRng, away_max: Duration) {
     let lost = rng.random_range(1..=cluster.losable().max(1));
     let all: Vec<usize> = (0..cluster.len()).collect();
-    let victims: Vec<usize> = all.choose_multiple(rng, lost).copied().collect();
+    let victims: Vec<usize> = all.sample(rng, lost).copied().collect();
     victims.iter().for_each(|victim| cluster.crash(*victim));
     pass(cluster, away_max.mul_f64(rng.random_range(0.0..1.0))).await;
     start_each(cluster, &victims).await;

@@ -1,7 +1,5 @@
 //! The parameters that a seed draws for the faults of a swarm run.
 
-use rand::RngCore;
-
 use super::faults::FaultKind;
 use crate::cluster::SEEDS;
 use crate::features::Features;
@@ -11,12 +9,11 @@ use crate::workload::{QUORUM_KEYS, QuorumSettings};
 /// The randomly drawn parameters of one run.
 #[derive(Debug, Serialize)]
 pub(super) struct SwarmPlan {
-    /// The report lists them separately, so that the traces of pinned runs stay the same.
+    /// The report lists them separately.
     #[serde(skip)]
     pub(super) features: Features,
     /// The number of servers.
     pub(super) nodes: usize,
-    #[serde(skip_serializing_if = "is_zero")]
     pub(super) workers: usize,
     /// The number of owners of each key. `None` means all nodes.
     pub(super) owners: Option<NonZeroU16>,
@@ -143,7 +140,6 @@ impl SwarmPlan {
         let drawn = drawn.choose(rng).copied().flatten().or(NonZeroU16::new(2));
         let owners = asked_for.replicas.or(drawn).filter(|_| features.has(Feature::PartialOwnership));
         let rebalance_after = Duration::from_secs(*[2, 5, 15, 60].choose(rng).unwrap_or(&60));
-        skip_draw(rng);
         // Some kinds of fault are disabled entirely, because they may mask the bugs that others provoke.
         let ambush = rng.random_ratio(1, 4);
         let weight = |fault| {
@@ -219,14 +215,4 @@ fn features_of(world: &World) -> Features {
         features.remove(Feature::Majority);
     }
     features
-}
-
-/// Skips the number that once chose a feature, so that pinned seeds draw the same numbers after it.
-pub(super) fn skip_draw(rng: &mut SmallRng) {
-    rng.next_u64();
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-fn is_zero(count: &usize) -> bool {
-    *count == 0
 }

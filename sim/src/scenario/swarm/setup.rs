@@ -2,7 +2,7 @@
 
 use rumour::NodeBuilder;
 
-use super::plan::{Crowding, SwarmPlan, skip_draw};
+use super::plan::{Crowding, SwarmPlan};
 use crate::features::Features;
 use crate::harness::prelude::*;
 use crate::scenario::eviction;
@@ -37,7 +37,6 @@ impl Setup {
         if plan.features.has(Feature::Routes) {
             cluster.route_calls();
         }
-        skip_draw(rng);
         if plan.features.has(Feature::Zones) {
             cluster.place_in_zones(&Vec::from_iter((0..plan.nodes).map(|_| Some(rng.random_range(0..3)))));
         }
@@ -76,10 +75,7 @@ fn create(world: &World, plan: &SwarmPlan) -> Cluster {
 fn limit_memory(cluster: &Cluster, plan: &SwarmPlan, keys: usize, rng: &mut SmallRng) {
     let world = cluster.world();
     let policies = Vec::from_iter(plan.features.policies());
-    // Pinned runs without eviction have a policy in their trace too.
-    let unused =
-        if world.rng("policy").random() { EvictionPolicy::AllKeysLru } else { EvictionPolicy::AllKeysLfu };
-    world.parameter("policy", policies.first().unwrap_or(&unused));
+    world.parameter("policy", policies.first());
 
     let keys_held = keys * cluster.owners() / plan.nodes;
     for (node, &policy) in (plan.nodes - plan.full..plan.nodes).zip(policies.iter().cycle()) {

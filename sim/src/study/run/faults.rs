@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -231,7 +231,7 @@ fn occurrences(plan: &StudyPlan, fault: &PlannedFault, rng: &mut SmallRng) -> Ve
     let (mut found, mut at) = (Vec::new(), Duration::ZERO);
     while let Some(gap) = exponential(mean.as_secs_f64(), rng).filter(|gap| at + *gap < plan.duration) {
         let nodes = match pick {
-            Pick::Nodes(count) => fault.nodes.choose_multiple(rng, count).copied().collect(),
+            Pick::Nodes(count) => fault.nodes.sample(rng, count).copied().collect(),
             Pick::Zone => {
                 let zone = fault.nodes.choose(rng).map(|node| &plan.nodes[*node].zone);
                 fault.nodes.iter().copied().filter(|node| Some(&plan.nodes[*node].zone) == zone).collect()

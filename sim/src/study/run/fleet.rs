@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rumour::disk::DiskSettings;
 use rumour::internals::{Environment, LocalServer};
 use rumour::settings::node_builder::{self_contained, with_schedule};

@@ -20,7 +20,7 @@ pub(super) enum Action {
 }
 
 /// Returns a value that begins with the number of its write. The rest is random, so that it cannot be compressed.
-pub(super) fn value(workload: &Workload, number: u64, rng: &mut impl rand::RngCore) -> Vec<u8> {
+pub(super) fn value(workload: &Workload, number: u64, rng: &mut impl rand::Rng) -> Vec<u8> {
     let mut value = vec![0; workload.value_bytes];
     rng.fill_bytes(&mut value);
     value[..8].copy_from_slice(&number.to_le_bytes());

@@ -113,7 +113,7 @@ impl Subject {
         Ok(())
     }
 
-    async fn check_expiry_order(&self, rng: &mut impl Rng) -> Checked {
+    async fn check_expiry_order(&self, rng: &mut impl RngExt) -> Checked {
         let keys = names("expiring-", 6 * QUARTER);
         let mut order = Vec::from_iter((3_600..).zip(&keys));
         order.shuffle(rng);
