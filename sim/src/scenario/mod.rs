@@ -177,6 +177,8 @@ pub fn all() -> &'static [Scenario] {
         full_cache::stale::CRASHED_WRITER,
         full_cache::stale::STALE_SOURCE,
         full_cache::stale::STOPPED_OWNER,
+        full_cache::stale::LATE_OWNER,
+        full_cache::inherited_horizon::SCENARIO,
         full_cache::snapshot::SCENARIO,
         full_cache::absent::ORPHAN_DELTA,
         full_cache::absent::MISSED_START,

@@ -300,8 +300,7 @@ impl SyncService {
             !is_repair()
         };
         if !is_routine {
-            let horizon = self.settle_with(link, Stage::Repair).await?;
-            self.inherit_horizon(owner, horizon).await;
+            self.settle_with(link, Stage::Repair).await?;
         }
         if !store.has_evicted_keys() {
             return Ok(None);

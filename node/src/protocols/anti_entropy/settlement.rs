@@ -36,25 +36,19 @@ const HANDOVER_TIMEOUT: Duration = ACK_TIMEOUT.saturating_mul(3);
 const VISITS_PER_STEP: usize = 4096;
 
 impl SyncService {
-    /// Settles with a peer: each side sends its debts. Returns the peer's highest horizon.
-    pub(super) async fn settle_with(&self, peer: &Peer, stage: Stage) -> Result<Hlc, PeerError> {
+    /// Settles with a peer: each side sends its debts.
+    pub(super) async fn settle_with(&self, peer: &Peer, stage: Stage) -> Result<(), PeerError> {
         self.peers.track_owners();
         let request = self.settlement(stage);
         let (paid, reply) = tokio::join!(self.pay(peer, stage), request.transfer(peer, SYNC_STALL_TIMEOUT));
-        let reply = reply?;
-        self.apply_settlement(actor_of(peer), &reply)?;
-        paid.map(|()| reply.horizon)
+        self.receive_settlement(actor_of(peer), &reply?).await?;
+        paid
     }
 
     /// Answers [`settle_with`](Self::settle_with).
     async fn handle_settlement(&self, peer: &Peer, request: &Settlement) -> Result<Settlement, PeerError> {
         self.peers.track_owners();
-        self.apply_settlement(actor_of(peer), request)?;
-        // Otherwise the peer's repair would mistake the fragments that this node has built from deltas for
-        // complete keys.
-        if request.stage == Stage::Repair {
-            self.inherit_horizon(actor_of(peer), request.horizon).await;
-        }
+        self.receive_settlement(actor_of(peer), request).await?;
         self.pay(peer, request.stage).await?;
         Ok(self.settlement(request.stage))
     }
@@ -72,6 +66,16 @@ impl SyncService {
         let clock = self.replica.clock.send_time();
         let floor = store.floor_time();
         Settlement { clock, stage, capacity, has_evicted, horizon, floor, reports }
+    }
+
+    /// Takes a peer's settlement, whichever side began the session.
+    async fn receive_settlement(&self, peer: ActorId, settlement: &Settlement) -> Result<(), PeerError> {
+        self.apply_settlement(peer, settlement)?;
+        // A repair copies keys in both directions.
+        if settlement.stage == Stage::Repair {
+            self.inherit_horizon(peer, settlement.horizon).await;
+        }
+        Ok(())
     }
 
     fn apply_settlement(&self, peer: ActorId, settlement: &Settlement) -> Result<(), PeerError> {
@@ -274,7 +278,7 @@ impl SyncService {
     }
 
     /// Adopts a peer's horizon for the unfilled slots that this node is about to copy from that peer.
-    pub(super) async fn inherit_horizon(&self, peer: ActorId, horizon: Hlc) {
+    async fn inherit_horizon(&self, peer: ActorId, horizon: Hlc) {
         let me = self.peers.me.incarnation;
         let peer = peer.get();
         let common = {

@@ -1,6 +1,7 @@
 //! Directed scenarios for a full cache. Each one provokes one order of events that a simpler eviction protocol gets wrong.
 
 pub(super) mod absent;
+pub(super) mod inherited_horizon;
 pub(super) mod kept_slots;
 mod keys;
 pub(super) mod late_write;

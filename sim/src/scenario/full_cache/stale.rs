@@ -38,6 +38,15 @@ pub(in crate::scenario) const STOPPED_OWNER: Scenario = Scenario {
     ..STALE_OWNER
 };
 
+pub(in crate::scenario) const LATE_OWNER: Scenario = Scenario {
+    name: "late-owner",
+    summary: "a node starts behind a partition, while the other side replaces and evicts its writes: they are purged",
+    evidence: &[EVICTION],
+    ..Scenario::on(5, |world, _| {
+        play(cluster_of(&world, &[SMALL, LARGE, LARGE, LARGE, LARGE], Tuning::default()), late_owner)
+    })
+};
+
 pub(super) const WRITER: usize = 0;
 pub(super) const WITNESS: usize = 1;
 pub(super) const STALE: usize = 2;
@@ -142,6 +151,30 @@ async fn stale_source(cluster: &Cluster) -> Result<(), Setback> {
         cluster.join_sides();
         start(cluster, STALE).await;
     }
+    cluster.join_sides();
+    cluster.converge(RECOVERY_BOUND).await;
+    expect_everywhere(cluster, &keys, NEW_OR_MISS, NO_OLD_VALUE).await;
+    Ok(())
+}
+
+async fn late_owner(cluster: &Cluster) -> Result<(), Setback> {
+    found(cluster, 5).await;
+    sleep(SPREAD).await;
+    let mut keys = keys(12);
+    keys.retain(Key::is_string);
+
+    cluster.crash(STALE);
+    cluster.cut(Cut::BothWays, &[WRITER], &[1, 2, 3, 4]);
+    start(cluster, STALE).await;
+    // The debts to other nodes cover only the copies of a fill, so the writes must come after its end.
+    await_ready(cluster, STALE, RECOVERY_BOUND).await?;
+    sleep(SPREAD).await;
+    write_old(&cluster.try_cache(STALE)?, &keys).await?;
+    sleep(SPREAD).await;
+    write_new(&cluster.try_cache(WRITER)?, &keys).await?;
+    evict(cluster, WRITER, &[WRITER], &names(&keys)).await?;
+    sleep(SPREAD).await;
+
     cluster.join_sides();
     cluster.converge(RECOVERY_BOUND).await;
     expect_everywhere(cluster, &keys, NEW_OR_MISS, NO_OLD_VALUE).await;
