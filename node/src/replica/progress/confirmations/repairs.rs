@@ -32,6 +32,14 @@ impl Confirmations {
         })
     }
 
+    /// Returns once whether a member was admitted during an outage, without a connection to this node. Its debts cannot
+    /// wait for one, because the other owners would apply theirs first, and then fetch its stale copies.
+    pub(crate) fn poll_admitted_unseen(&mut self, member: ActorId) -> bool {
+        let Some(owner) = self.owners.get_mut(&member) else { return false };
+        let is_met_in_outage = owner.met.millis() <= self.outage_at.millis().saturating_add(MEETING_MS);
+        is_met_in_outage && !owner.is_connected && !std::mem::replace(&mut owner.is_start_known, true)
+    }
+
     /// Dates the owners that a starting node met while its clock was still zero. They would otherwise inherit no
     /// confirmations, and never count as having gained slots.
     pub(crate) fn date_first_owners(&mut self, clock: Hlc) {

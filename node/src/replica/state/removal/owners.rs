@@ -100,8 +100,10 @@ impl Replica {
     /// Updates the list of owners, and their confirmations of this node's writes.
     pub(crate) fn track_owners(&self, is_connected: impl Fn(ActorId) -> bool) {
         let (actors, is_any_alive, agreed) = self.other_owners();
+        let mut members = actors.clone();
         let (routes, places, progress, is_established, has_caught_up) = {
             let cluster = self.cluster.lock();
+            members.retain(|actor| cluster.configuration().is_some_and(|agreed| agreed.names(actor.get())));
             let places: Places = actors.iter().map(|actor| (*actor, cluster.place_of(actor.get()))).collect();
             let progress =
                 Vec::from_iter(actors.iter().map(|actor| (*actor, cluster.progress_of(actor.get()))));
@@ -140,13 +142,17 @@ impl Replica {
         filling.update_activity(is_established, has_source, has_caught_up, &holds);
 
         let may_evict = self.store.is_eviction_enabled();
-        let confirmations = &mut self.progress().owners().confirmations;
+        let knowledge = &mut *self.progress().owners();
+        let confirmations = &mut knowledge.confirmations;
         if may_evict {
             confirmations.sample_settled(clock);
         }
         confirmations.track(&owners, clock);
         if has_outage {
             confirmations.note_outage(clock);
+        }
+        for member in members.into_iter().filter(|member| confirmations.poll_admitted_unseen(*member)) {
+            knowledge.debts.extend_own_debts_to(member, clock);
         }
         if may_evict {
             confirmations.date_first_owners(clock);
