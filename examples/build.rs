@@ -35,7 +35,7 @@ fn write_examples(page: &Path, out: &Path) -> Result<Vec<String>, Box<dyn Error>
     let text = fs::read_to_string(page)?.replace("\r\n", "\n");
     let mut names = Vec::new();
     for code in text.split("```").filter_map(|block| block.strip_prefix("rust\n")) {
-        // A whole file belongs to a crate outside the checkout, which `.ci/release manual` builds.
+        // A whole file belongs to a crate outside the checkout, which `.ci/release manual/examples` builds.
         if code.lines().next().is_some_and(|line| line.ends_with(".rs")) {
             continue;
         }

@@ -152,8 +152,6 @@ class Hunt:
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     commands = parser.add_subparsers(dest="command", required=True)
-    commands.add_parser("check", help="checks that the patch applies and that `scenarios` lists its bugs, without a build")
-    commands.add_parser("build", help="builds the simulator with the bugs, and prints its path")
     replay = commands.add_parser("replay", help="replays the pinned runs")
     pin = commands.add_parser("pin", help="replays them, searches for the bugs whose pins are stale or missing, and rewrites `scenarios`")
     pin.add_argument("minutes", type=float, help="the time after the replay in which the search may start runs")
@@ -166,12 +164,6 @@ def parse_arguments() -> argparse.Namespace:
 
 def main() -> None:
     arguments, known = parse_arguments(), read_bugs()
-    if arguments.command == "check":
-        output("git", "apply", "--check", str(PATCH), cwd=REPOSITORY)
-        return
-    if arguments.command == "build":
-        print(build_simulator())
-        return
     if unknown := set(arguments.bugs) - known.keys():
         raise SystemExit(f"no such bug in {SCENARIOS}: {' '.join(sorted(unknown))}")
     bugs = [bug for bug in known.values() if bug.name in arguments.bugs or not arguments.bugs]

@@ -3,7 +3,7 @@
 use std::num::NonZeroUsize;
 
 use futures_util::future::{join, join_all};
-use rumour::{NamespaceSettings, NodeBuilder, Partition, Route};
+use rumour::{EvictionPolicy, NamespaceSettings, NodeBuilder, Partition, Route};
 use rumour_sim::Simulation;
 use rumour_sim::cluster::{Cluster, Cut};
 use tokio::time::{Instant, sleep, timeout};
@@ -122,34 +122,63 @@ fn eviction_in_one_namespace_does_not_turn_rollbacks_off() {
 
 #[test]
 fn rollback_to_a_node_that_evicts_resets_no_counter_that_another_owner_holds() {
-    simulate(
-        3,
-        |node, builder| {
-            builder
-                .max_memory(if node == 1 { 400_000 } else { 50_000_000 })
-                .eviction("allkeys-lru".parse().unwrap())
-        },
-        |cluster, nodes| async move {
-            assert_eq!(nodes[0], 0);
-            sleep(HEALING).await;
-            call(&cluster, 0, "INCRBY count 5").await;
-            sleep(SECOND).await;
-            cluster.cut(Cut::BothWays, &[0], &[1, 2]);
-            leave_unanswered(&cluster, 0, "INCRBY count 100").await;
-            sleep(FAILOVER).await;
-            for page in 0..150 {
-                call(&cluster, 2, &format!("SETRANGE page:{page} 8000 end")).await;
-            }
-            assert!(cluster.engine(1).unwrap().key_use(b"count").is_none());
+    simulate(3, with_small_node(1), |cluster, nodes| async move {
+        assert_eq!(nodes[0], 0);
+        sleep(HEALING).await;
+        call(&cluster, 0, "INCRBY count 5").await;
+        sleep(SECOND).await;
+        cluster.cut(Cut::BothWays, &[0], &[1, 2]);
+        leave_unanswered(&cluster, 0, "INCRBY count 100").await;
+        sleep(FAILOVER).await;
+        evict(&cluster, 2, 1, "count").await;
 
-            // The node that has evicted the counter is the source of the rollback.
-            cluster.heal();
-            cluster.cut(Cut::BothWays, &[0], &[2]);
-            sleep(FAILOVER).await;
-            heal(&cluster).await;
-            assert_eq!(read(&cluster, 0, "INCR count").await, ":6");
-        },
-    );
+        // The node that has evicted the counter is the source of the rollback.
+        cluster.heal();
+        cluster.cut(Cut::BothWays, &[0], &[2]);
+        sleep(FAILOVER).await;
+        heal(&cluster).await;
+        assert_eq!(read(&cluster, 0, "INCR count").await, ":6");
+    });
+}
+
+/// Gives one node so little memory that a few dozen pages evict its other keys.
+fn with_small_node(small: usize) -> impl Fn(usize, NodeBuilder) -> NodeBuilder {
+    move |node, builder| {
+        builder
+            .max_memory(if node == small { 400_000 } else { 50_000_000 })
+            .eviction(EvictionPolicy::AllKeysLru)
+    }
+}
+
+/// Writes pages at `writer`, without routing, until `node` has evicted `key`.
+async fn evict(cluster: &Cluster, writer: usize, node: usize, key: &str) {
+    for page in 0..150 {
+        call(cluster, writer, &format!("RUMOUR.ROUTE local; SETRANGE page:{page} 8000 end")).await;
+        sleep(SECOND / 100).await;
+    }
+    assert!(cluster.engine(node).unwrap().key_use(key.as_bytes()).is_none());
+}
+
+#[test]
+fn rollback_to_a_node_that_has_evicted_a_set_keeps_no_part_of_it() {
+    simulate(3, with_small_node(1), |cluster, nodes| async move {
+        assert_eq!(nodes[0], 0);
+        sleep(HEALING).await;
+        call(&cluster, 0, "SADD set answered; RUMOUR.ROUTE local; SADD set unrouted").await;
+        sleep(SECOND).await;
+        cluster.cut(Cut::BothWays, &[0], &[1, 2]);
+        leave_unanswered(&cluster, 0, "SADD set unanswered").await;
+        sleep(FAILOVER).await;
+        evict(&cluster, 2, 1, "set").await;
+
+        // The node that has evicted the set is the source of the rollback.
+        cluster.heal();
+        cluster.cut(Cut::BothWays, &[0], &[2]);
+        sleep(FAILOVER).await;
+        let members = read(&cluster, 0, "SCARD set").await;
+        assert!([":0", ":2"].contains(&members.as_str()), "{members}");
+        heal(&cluster).await;
+    });
 }
 
 #[test]

@@ -77,3 +77,14 @@ fn release_only_one_redis_on_five_nodes() {
         assert_passes(&format!("one-redis-{faults}"), 5);
     }
 }
+
+/// The catalogue of rare failures lists this fault. If the run passes, the fault is fixed or needs another seed.
+#[test]
+#[ignore = "takes long"]
+fn release_only_known_fault_sends_a_large_string_twice() {
+    let scenario = find("slow-links").unwrap();
+    let settings = Settings { wall_budget: WALL_BUDGET, ..Settings::new(344) };
+    let report = scenario.run_to_violation(scenario.nodes_default, settings, Excerpt::default()).unwrap();
+    let violations = format!("{:?}", report.violations);
+    assert!(violations.contains("repair traffic is bounded by what was missing"), "{violations}");
+}

@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use rumour_crdt::{ActorId, Contents, Kind, Minter, Stamp};
+use rumour_crdt::{ActorId, Contents, Dot, Kind, Minter, Stamp};
 
 use super::*;
 use crate::cluster::configuration::OwnerProgress;
@@ -8,7 +8,9 @@ use crate::cluster::slot_set::SlotSet;
 use crate::replica::progress::evidence::{DirectAccess, OwnerView};
 use crate::replica::progress::{Capacity, Confirmed};
 use crate::replica::store::tests::{at, get, store_with, write};
-use crate::replica::store::{Applied, Delivery, EntrySender, Hooks, MemoryLimit, Purged, SlotContents};
+use crate::replica::store::{
+    Applied, Delivery, EntrySender, Hooks, MemoryLimit, Purged, SlotContents, WriteOrigins,
+};
 
 const ME: ActorId = ActorId::new(1);
 const WRITER: ActorId = ActorId::new(2);
@@ -52,6 +54,44 @@ fn older_value_is_discarded_and_a_later_one_is_stored() {
     assert_eq!(get(&store, KEY, 0), None);
     send(&store, value("later", 201), OTHER, 201);
     assert_eq!((get(&store, KEY, 0), store.stale_cells()), (Some("later".into()), vec![]));
+}
+
+#[test]
+fn rollback_restores_no_value_that_an_evicted_write_has_replaced() {
+    struct Unrouted;
+
+    impl WriteOrigins for Unrouted {
+        fn is_routed(&self, _: Stamp) -> bool {
+            false
+        }
+
+        fn may_be_routed(&self, _: Dot) -> bool {
+            false
+        }
+    }
+
+    let store = after_eviction();
+    store.restorer().restore(KEY, Some(value("old", 100)), &Unrouted, 0);
+    assert_eq!(get(&store, KEY, 0), None);
+    assert!(store.restorer().discard_if_evicted(KEY, value("logged", 150), 0).is_none());
+
+    store.restorer().restore(KEY, Some(value("later", 201)), &Unrouted, 0);
+    assert_eq!(get(&store, KEY, 0), Some("later".into()));
+}
+
+/// An incomplete slot cannot tell a removed key from one that it has missed, so deleted keys could return.
+#[test]
+fn discarded_tombstone_leaves_its_slot_complete_under_volatile_ttl() {
+    let store = store_of(ME, EvictionPolicy::VolatileTtl);
+    let stamp = |ms| Stamp { time: at(ms), actor: WRITER, seq: ms };
+    send(&store, Entry::value("expiring".into(), Some(60_000), stamp(200), None), WRITER, 200);
+    store.drop_stale(KEY);
+    let is_complete = || store.slots.complete.contains(usize::from(slot_of(KEY)));
+    assert!(is_complete());
+
+    assert_eq!(send(&store, Entry::tombstone(stamp(100), None), OTHER, 100), Applied::Discarded);
+
+    assert!(is_complete());
 }
 
 #[test]
