@@ -254,3 +254,18 @@ impl WriteOrigins for PastPrimaries {
         self.0.contains(&dot.actor.get())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reign_that_a_release_stored_still_opens() {
+        let file = include_bytes!(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/tests/files/snapshots/v1-reigns/000001-73746f7056b7d9d4/a-4294967295.part"
+        ));
+        let reign: Reign = crate::replica::snapshot::envelope::open(file, None).unwrap();
+        assert_eq!((reign.generation, reign.primaries), (0, vec![reign.lineage.founder]));
+    }
+}
