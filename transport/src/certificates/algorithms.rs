@@ -1,13 +1,17 @@
 //! Names the keys and signatures that ring does not support. ring itself only reports that something is invalid.
 
-use x509_cert::der::asn1::{AnyRef, ObjectIdentifier, UintRef};
-use x509_cert::der::oid::db::{rfc5912, rfc8410};
-use x509_cert::der::{Decode, Encode};
-use x509_cert::spki::{AlgorithmIdentifierOwned, SubjectPublicKeyInfoOwned};
+use x509_parser::asn1_rs::ToDer;
+use x509_parser::public_key::PublicKey;
+use x509_parser::x509::{AlgorithmIdentifier, SubjectPublicKeyInfo};
+
+const RSA: &str = "1.2.840.113549.1.1.1";
+const RSA_PSS: &str = "1.2.840.113549.1.1.10";
+const ELLIPTIC_CURVE: &str = "1.2.840.10045.2.1";
+const ED25519: &str = "1.3.101.112";
+const ED448: &str = "1.3.101.113";
 
 const SUPPORTED_KEYS: &str =
     "use ECDSA with the named curve P-256 or P-384, Ed25519, or plain RSA with 2048, 3072 or 4096 bits";
-const ECDSA_WITH_SHA_1: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.4.1");
 
 pub(super) enum KeyKind {
     Supported,
@@ -19,32 +23,31 @@ pub(super) enum KeyKind {
 }
 
 impl KeyKind {
-    pub(super) fn of(key: &SubjectPublicKeyInfoOwned) -> Self {
-        match key.algorithm.oid {
-            rfc5912::RSA_ENCRYPTION => match Vec::<UintRef<'_>>::from_der(key.subject_public_key.raw_bytes())
-                .as_deref()
-            {
-                Ok([modulus, _exponent]) => {
-                    let bytes = modulus.as_bytes();
-                    Self::Rsa {
-                        bits: bytes.len() * 8 - bytes.first().map_or(0, |byte| byte.leading_zeros() as usize),
-                    }
+    pub(super) fn of(key: &SubjectPublicKeyInfo<'_>) -> Self {
+        match key.algorithm.algorithm.to_id_string().as_str() {
+            RSA => match key.parsed() {
+                Ok(PublicKey::RSA(rsa)) => {
+                    let unused_bits = rsa.modulus.first().map_or(0, |byte| byte.leading_zeros() as usize);
+                    Self::Rsa { bits: rsa.modulus.len() * 8 - unused_bits }
                 }
                 _ => Self::Unsupported("a damaged RSA key"),
             },
-            rfc5912::ID_EC_PUBLIC_KEY => {
-                match key.algorithm.parameters.as_ref().and_then(|curve| curve.decode_as().ok()) {
-                    Some(rfc5912::SECP_256_R_1 | rfc5912::SECP_384_R_1) => Self::Supported,
-                    Some(rfc5912::SECP_521_R_1) => Self::Unsupported("a P-521 key"),
-                    Some(_) => Self::Unsupported("a key on a curve other than P-256 or P-384"),
-                    None => Self::Unsupported("a key with explicit curve parameters"),
-                }
-            }
-            rfc8410::ID_ED_25519 => Self::Supported,
-            rfc8410::ID_ED_448 => Self::Unsupported("an Ed448 key"),
-            rfc5912::ID_RSASSA_PSS => Self::Unsupported("an RSA-PSS key"),
-            rfc5912::ID_DSA => Self::Unsupported("a DSA key"),
+            ELLIPTIC_CURVE => Self::of_curve(&key.algorithm),
+            ED25519 => Self::Supported,
+            ED448 => Self::Unsupported("an Ed448 key"),
+            RSA_PSS => Self::Unsupported("an RSA-PSS key"),
+            "1.2.840.10040.4.1" => Self::Unsupported("a DSA key"),
             _ => Self::Unsupported("a key of an unknown type"),
+        }
+    }
+
+    fn of_curve(algorithm: &AlgorithmIdentifier<'_>) -> Self {
+        let curve = algorithm.parameters().and_then(|curve| curve.as_oid().ok());
+        match curve.map(|curve| curve.to_id_string()).as_deref() {
+            Some("1.2.840.10045.3.1.7" | "1.3.132.0.34") => Self::Supported,
+            Some("1.3.132.0.35") => Self::Unsupported("a P-521 key"),
+            Some(_) => Self::Unsupported("a key on a curve other than P-256 or P-384"),
+            None => Self::Unsupported("a key with explicit curve parameters"),
         }
     }
 
@@ -76,25 +79,27 @@ impl KeyKind {
 
 /// Returns why a signature with this algorithm cannot be verified, as the rest of a sentence about the signed
 /// certificate.
-pub(super) fn signature_problem(algorithm: &AlgorithmIdentifierOwned) -> Option<String> {
+pub(super) fn signature_problem(algorithm: &AlgorithmIdentifier<'_>) -> Option<String> {
     // rustls identifies an algorithm by the contents of its sequence.
-    let encoded = algorithm.to_der().ok()?;
-    let contents = AnyRef::from_der(&encoded).ok()?.value();
+    let mut contents = algorithm.algorithm.to_der_vec().ok()?;
+    if let Some(parameters) = algorithm.parameters() {
+        contents.extend(parameters.to_der_vec().ok()?);
+    }
     let supported = super::provider().signature_verification_algorithms.all;
     if supported.iter().any(|known| known.signature_alg_id().as_ref() == contents) {
         return None;
     }
-    let name = match algorithm.oid {
-        rfc5912::SHA_1_WITH_RSA_ENCRYPTION | ECDSA_WITH_SHA_1 => "SHA-1",
-        rfc5912::MD_5_WITH_RSA_ENCRYPTION => "MD5",
-        rfc5912::SHA_224_WITH_RSA_ENCRYPTION | rfc5912::ECDSA_WITH_SHA_224 => "SHA-224",
-        rfc5912::ECDSA_WITH_SHA_512 => "ECDSA with SHA-512",
-        rfc8410::ID_ED_448 => {
+    let name = match algorithm.algorithm.to_id_string().as_str() {
+        "1.2.840.113549.1.1.5" | "1.2.840.10045.4.1" => "SHA-1",
+        "1.2.840.113549.1.1.4" => "MD5",
+        "1.2.840.113549.1.1.14" | "1.2.840.10045.4.3.1" => "SHA-224",
+        "1.2.840.10045.4.3.4" => "ECDSA with SHA-512",
+        ED448 => {
             return Some(format!(
                 "is signed with Ed448, which is not supported: for its authority {SUPPORTED_KEYS}"
             ));
         }
-        rfc5912::ID_RSASSA_PSS => {
+        RSA_PSS => {
             return Some("is signed with RSA-PSS parameters that are not supported: sign it with `-sha256 -sigopt rsa_pss_saltlen:digest`".to_owned());
         }
         _ => "an unknown algorithm",

@@ -3,7 +3,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, ExtendedKeyPurpose, OtherError};
@@ -113,6 +113,5 @@ pub(super) fn unsupported_in_chain(
 }
 
 fn date(time: UnixTime) -> String {
-    let date = x509_cert::der::DateTime::from_unix_duration(Duration::from_secs(time.as_secs()));
-    date.map_or_else(|_| "an unknown time".to_owned(), |date| date.to_string())
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(time.as_secs())).to_string()
 }

@@ -1,11 +1,11 @@
 //! The fields of an X.509 certificate that webpki does not expose, or refuses to read in version 1. Nothing here checks a signature.
 
+use std::time::Duration;
+
 use rustls::pki_types::UnixTime;
-use x509_cert::Version;
-use x509_cert::certificate::{CertificateInner, Raw, TbsCertificateInner};
-use x509_cert::der::oid::db::rfc5280::{ID_KP_CLIENT_AUTH, ID_KP_SERVER_AUTH};
-use x509_cert::der::{Decode, Encode};
-use x509_cert::ext::pkix::{ExtendedKeyUsage, KeyUsage, SubjectAltName};
+use x509_parser::prelude::{
+    ASN1Time, ExtendedKeyUsage, X509Certificate, X509Version, parse_x509_certificate,
+};
 
 use super::algorithms::{KeyKind, signature_problem};
 
@@ -27,20 +27,20 @@ impl Purpose {
     }
 }
 
-/// The profile `Raw` accepts the overlong serial numbers that webpki accepts too.
-pub(super) struct Fields(TbsCertificateInner<Raw>);
+pub(super) struct Fields<'a>(X509Certificate<'a>);
 
-impl Fields {
-    pub(super) fn parse(der: &[u8]) -> Option<Self> {
-        Some(Self(CertificateInner::from_der(der).ok()?.tbs_certificate().clone()))
+impl<'a> Fields<'a> {
+    pub(super) fn parse(der: &'a [u8]) -> Option<Self> {
+        let (rest, certificate) = parse_x509_certificate(der).ok()?;
+        rest.is_empty().then_some(Self(certificate))
     }
 
     pub(super) fn is_version_1(&self) -> bool {
-        self.0.version() == Version::V1
+        self.0.version() == X509Version::V1
     }
 
-    pub(super) fn is_issuer_of(&self, other: &Self) -> bool {
-        self.0.subject() == other.0.issuer()
+    pub(super) fn is_issuer_of(&self, other: &Fields<'_>) -> bool {
+        self.0.subject().as_raw() == other.0.issuer().as_raw()
     }
 
     pub(super) fn is_self_issued(&self) -> bool {
@@ -48,24 +48,24 @@ impl Fields {
     }
 
     pub(super) fn not_before(&self) -> UnixTime {
-        UnixTime::since_unix_epoch(self.0.validity().not_before.to_unix_duration())
+        unix_time(self.0.validity().not_before)
     }
 
     pub(super) fn not_after(&self) -> UnixTime {
-        UnixTime::since_unix_epoch(self.0.validity().not_after.to_unix_duration())
+        unix_time(self.0.validity().not_after)
     }
 
     /// Returns whether the certificate is for this encoded `SubjectPublicKeyInfo`.
     pub(super) fn has_public_key(&self, key: &[u8]) -> bool {
-        self.0.subject_public_key_info().to_der().is_ok_and(|own| own == key)
+        self.0.public_key().raw == key
     }
 
     pub(super) fn has_alternative_names(&self) -> bool {
-        self.0.filter_extensions::<SubjectAltName>().next().is_some()
+        !matches!(self.0.subject_alternative_name(), Ok(None))
     }
 
     pub(super) fn key_kind(&self) -> KeyKind {
-        KeyKind::of(self.0.subject_public_key_info())
+        KeyKind::of(self.0.public_key())
     }
 
     /// Returns why signatures by this certificate's key cannot be verified.
@@ -75,23 +75,31 @@ impl Fields {
 
     /// Returns why the issuer's signature cannot be verified.
     pub(super) fn signature_problem(&self) -> Option<String> {
-        signature_problem(self.0.signature())
+        signature_problem(&self.0.signature)
     }
 
     /// Returns why the usage extensions forbid this purpose. An unreadable extension allows nothing.
     pub(super) fn usage_problem(&self, purpose: Purpose) -> Option<String> {
-        let wanted = match purpose {
-            Purpose::Server => ID_KP_SERVER_AUTH,
-            Purpose::Client => ID_KP_CLIENT_AUTH,
+        let lists_purpose = |listed: &ExtendedKeyUsage<'_>| match purpose {
+            Purpose::Server => listed.server_auth,
+            Purpose::Client => listed.client_auth,
         };
-        let purposes = self.0.get_extension::<ExtendedKeyUsage>();
-        if !purposes.is_ok_and(|found| found.is_none_or(|(_, listed)| listed.0.contains(&wanted))) {
+        if !self
+            .0
+            .extended_key_usage()
+            .is_ok_and(|found| found.is_none_or(|found| lists_purpose(found.value)))
+        {
             return Some(purpose.problem());
         }
-        let usage = self.0.get_extension::<KeyUsage>();
-        let may_sign = usage.is_ok_and(|found| found.is_none_or(|(_, usage)| usage.digital_signature()));
+        let may_sign =
+            self.0.key_usage().is_ok_and(|found| found.is_none_or(|found| found.value.digital_signature()));
         let problem =
             "may not sign handshakes (its keyUsage lacks digitalSignature): issue one that includes it";
         (!may_sign).then(|| problem.to_owned())
     }
+}
+
+/// A time before 1970 is treated as the start of 1970.
+fn unix_time(time: ASN1Time) -> UnixTime {
+    UnixTime::since_unix_epoch(Duration::from_secs(time.timestamp().try_into().unwrap_or(0)))
 }

@@ -112,6 +112,6 @@ pub fn authorities(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, FileError
     }
 }
 
-fn position(all: &[CertificateDer<'_>], is_wanted: impl Fn(&Fields) -> bool) -> Option<usize> {
+fn position(all: &[CertificateDer<'_>], is_wanted: impl Fn(&Fields<'_>) -> bool) -> Option<usize> {
     all.iter().position(|der| Fields::parse(der).is_some_and(|fields| is_wanted(&fields)))
 }

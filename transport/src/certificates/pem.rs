@@ -6,15 +6,17 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use super::FileError;
 
 const BEGIN: &str = "-----BEGIN ";
+const BYTE_ORDER_MARK: &[u8] = "\u{FEFF}".as_bytes();
 
 /// Returns the certificates in a file, or `None` if it has no PEM sections. `file` names the file in errors.
 pub(super) fn certificates(
     pem: &[u8],
     file: &str,
 ) -> Result<Option<Vec<CertificateDer<'static>>>, FileError> {
+    let pem = pem.strip_prefix(BYTE_ORDER_MARK).unwrap_or(pem);
     let label = last_label(pem, file)?;
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let all = all.map_err(|error| damaged(&error, file))?;
+    let all = all.map_err(|_| damaged(file))?;
     match label {
         None => Ok(None),
         Some(label) if all.is_empty() => Err(in_place_of(&label, "a certificate", file)),
@@ -25,6 +27,7 @@ pub(super) fn certificates(
 /// Returns the first private key in a file, or `None` if it has no PEM sections.
 pub(super) fn private_key(pem: &[u8]) -> Result<Option<PrivateKeyDer<'static>>, FileError> {
     let file = "the key file";
+    let pem = pem.strip_prefix(BYTE_ORDER_MARK).unwrap_or(pem);
     let Some(label) = last_label(pem, file)? else { return Ok(None) };
     PrivateKeyDer::from_pem_slice(pem).map(Some).map_err(|error| match error {
         // The word is in the label of PKCS #8, and in a header of the older formats.
@@ -33,38 +36,44 @@ pub(super) fn private_key(pem: &[u8]) -> Result<Option<PrivateKeyDer<'static>>, 
                 .to_owned(),
         ),
         Error::NoItemsFound => in_place_of(&label, "a private key for TLS", file),
-        error => damaged(&error, file),
+        _ => damaged(file),
     })
 }
 
-/// Returns the label of the last section, such as `CERTIFICATE`. Refuses a marker that does not have its line to itself,
-/// because rustls would skip that section silently. A `#` disables a section on purpose.
+/// Returns the label of the last section, such as `CERTIFICATE`. Refuses a section without clean markers, because rustls
+/// would silently skip it, or join it to the next one. A `#` disables a section on purpose.
 fn last_label(pem: &[u8], file: &str) -> Result<Option<String>, FileError> {
+    let at_line =
+        |number: usize, problem: &str| FileError::Unusable(format!("line {number} of {file}: {problem}"));
     let mut last = None;
+    let mut open_since = None;
     for (line, number) in String::from_utf8_lossy(pem).lines().zip(1..) {
         let is_marker = line.contains("BEGIN ") && (line.contains("CERTIFICATE") || line.contains("KEY"));
         match line.trim_end().strip_circumfix(BEGIN, "-----") {
-            Some(label) if !label.contains('-') => last = Some(label.to_owned()),
-            _ if is_marker && !line.starts_with('#') => {
-                return Err(FileError::Unusable(format!(
-                    "line {number} of {file}: BEGIN needs a line of its own, with five plain hyphens at each end and \
-                     nothing around them"
-                )));
+            Some(_) if open_since.is_some() => break,
+            Some(label) if !label.contains('-') => {
+                last = Some(label.to_owned());
+                open_since = Some(number);
             }
+            _ if is_marker && !line.starts_with('#') => {
+                let problem = "BEGIN needs a line of its own, with five plain hyphens at each end and nothing around them";
+                return Err(at_line(number, problem));
+            }
+            _ if line.starts_with("-----END ") => open_since = None,
             _ => {}
         }
     }
-    Ok(last)
+    match open_since {
+        Some(number) => {
+            Err(at_line(number, "the section that begins here has no END line: copy the whole file"))
+        }
+        None => Ok(last),
+    }
 }
 
 /// The text of rustls's errors is not shown, because it can quote a private key.
-fn damaged(error: &Error, file: &str) -> FileError {
-    FileError::Unusable(match error {
-        Error::MissingSectionEnd { .. } => {
-            format!("a section of {file} has no END line: copy the whole file")
-        }
-        _ => format!("the Base64 text in {file} is damaged: copy the file again"),
-    })
+fn damaged(file: &str) -> FileError {
+    FileError::Unusable(format!("the Base64 text in {file} is damaged: copy the file again"))
 }
 
 fn in_place_of(label: &str, wanted: &str, file: &str) -> FileError {

@@ -1,7 +1,10 @@
 //! Tests that every command accepts valid certificate, key and CA files, and reports the real cause for
 //! invalid ones.
 
-use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
+use rcgen::{
+    BasicConstraints, CertificateParams, CustomExtension, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
+    KeyPair,
+};
 
 use super::{Authority, P256, P521, openssl, openssl_certificate, openssl_version_1, self_signed, signed_by};
 use crate::support::{TempDir, free_ports, keygen, run};
@@ -65,6 +68,7 @@ fn mangled_pem_is_refused_with_its_line_or_cause() {
     dir.write("dashes.pem", &format!("\n{}", pem.replace("-----", "\u{2014}\u{2013}")));
     dir.write("flat.pem", &pem.replace('\n', " "));
     dir.write("cut.pem", &pem[..200]);
+    dir.write("unended.pem", &format!("{}{ca}", other.replace("-----END CERTIFICATE-----", "")));
     dir.write("typo.pem", &pem.replacen("\nMII", "\nM?I", 1));
     check(
         &dir,
@@ -77,6 +81,7 @@ fn mangled_pem_is_refused_with_its_line_or_cause() {
             (&[PEERS], "a.ca.pem a.ca.key disabled.pem", "not issued by an authority in the CA file"),
             (ALL, "dashes.pem a.ca.key ca.pem", "line 2 of the certificate file"),
             (&[REDIS], "a.ca.pem a.ca.key flat.pem", "line 1 of the CA file"),
+            (&[REDIS], "a.ca.pem a.ca.key unended.pem", "line 1 of the CA file"),
             (&[REDIS], "cut.pem a.ca.key ca.pem", "has no END line"),
             (&[REDIS], "typo.pem a.ca.key ca.pem", "Base64 text in the certificate file is damaged"),
         ],
@@ -106,7 +111,12 @@ fn mistaken_certificate_files_are_accepted_or_explained() {
     issue("server", &|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]);
     issue("early", &|params| params.not_before = rcgen::date_time_ymd(2999, 1, 1));
     issue("issuer", &|params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained));
+    // An identifier made from a UUID has a part that exceeds 32 bits.
+    issue("uuid", &|params| {
+        params.custom_extensions.push(CustomExtension::from_oid_content(&[2, 25, u64::MAX], vec![5, 0]));
+    });
     self_signed(&dir, "a", |_| ());
+    self_signed(&dir, "ancient", |params| params.not_before = rcgen::date_time_ymd(1950, 1, 1));
 
     let [root_key, middle_key, leaf_key] = [(); 3].map(|()| KeyPair::generate().unwrap());
     let [root, middle] = ["root", "middle"].map(|name| {
@@ -128,6 +138,8 @@ fn mistaken_certificate_files_are_accepted_or_explained() {
         &[
             (NODE, "reversed.pem reversed.pem root.pem", ACCEPTED),
             (NODE, "a.pem a.key a.pem", ACCEPTED),
+            (NODE, "uuid.pem uuid.key ca.pem", ACCEPTED),
+            (&[REDIS], "good.pem good.key ancient.pem", ACCEPTED),
             (ALL, "good.key good.pem ca.pem", "the certificate file holds a private key"),
             (ALL, "good.pem good.pem ca.pem", "the key file holds a certificate"),
             (ALL, "good.pem good.key good.key", "the CA file holds a private key"),
