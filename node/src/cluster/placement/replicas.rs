@@ -65,7 +65,7 @@ mod tests {
         for replicas in [Replicas::All, Replicas::Count(NonZeroU16::MIN), Replicas::Count(NonZeroU16::MAX)] {
             assert_eq!(replicas.to_string().parse(), Ok(replicas));
         }
-        for wrong in ["", "0", "-1", "65536", "three", "ALL"] {
+        for wrong in ["", "0", "-1", "65536", "three", "all 3"] {
             let error = wrong.parse::<Replicas>().expect_err("it says nothing");
             assert!(error.to_string().contains(&format!("{wrong:?}")), "{error}");
         }

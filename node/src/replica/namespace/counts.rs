@@ -37,7 +37,6 @@ pub(crate) struct NamespaceCounts([CachePadded<[AtomicU64; KINDS]>; STRIPES]);
 /// The statistics of one namespace on one node since the node started. Returned by
 /// [`Cache::namespace`](crate::Cache::namespace).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 #[non_exhaustive]
 pub struct NamespaceStats {
     /// The number of key lookups on this node, including misses.

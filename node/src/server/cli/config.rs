@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::args::ConfigCommand;
 use super::output::{complain, outln, print_json};
-use super::{Failure, logging, run, snapshot};
+use super::{Failure, run, snapshot};
 
 pub(super) fn config(command: &ConfigCommand, written: &Written) -> Result<(), Failure> {
     print_variable_warnings();
@@ -44,7 +44,6 @@ fn check(settings: Merged) -> Result<(), Failure> {
         args.snapshot_keep = None;
         args.snapshot_keep_for = None;
     }
-    args.log.as_deref().map_or(Ok(()), logging::check).map_err(Failure::usage)?;
     run::prepare(&args)?.node.check()?;
     location.as_deref().map_or(Ok(()), snapshot::probe)?;
     warnings.extend(prefixes::warnings(&args));

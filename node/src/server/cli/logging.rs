@@ -35,6 +35,7 @@ pub(super) fn start(filter: &str, json: bool) -> Result<Arc<Log>, Failure> {
 
 /// Parses a filter in the syntax of `RUST_LOG`.
 pub(super) fn parse(text: &str) -> Result<EnvFilter, Failure> {
+    check(text).map_err(Failure::usage)?;
     let library = if text.contains("openraft") { SHOWN_LIBRARY } else { QUIET_LIBRARY };
     EnvFilter::try_new(format!("{library},{text}"))
         .map_err(|error| Failure::usage(format!("--log or RUMOUR_LOG {text:?}: {error}")))
@@ -42,7 +43,7 @@ pub(super) fn parse(text: &str) -> Result<EnvFilter, Failure> {
 
 /// Rejects a bare word that is not a level. It would be parsed as a module name, so a misspelt level would
 /// silence the log.
-pub(super) fn check(filter: &str) -> Result<(), String> {
+fn check(filter: &str) -> Result<(), String> {
     if filter.contains(['=', ',']) || filter.starts_with("rumour") || filter.parse::<LevelFilter>().is_ok() {
         Ok(())
     } else {
@@ -60,7 +61,6 @@ impl LogFilter for Log {
     }
 
     fn set(&self, filter: &str) -> Result<(), String> {
-        check(filter)?;
         self.0.reload(parse(filter).map_err(Failure::into_text)?).map_err(|error| error.to_string())
     }
 }

@@ -39,9 +39,7 @@ pub(super) fn prepare(args: &RunArgs) -> Result<Prepared, Failure> {
         Some((exporter, share)) => node.traces(exporter, share),
         None => node,
     };
-    let filter = args.log.as_deref().unwrap_or(logging::DEFAULT_FILTER);
-    logging::check(filter).map_err(Failure::usage)?;
-    logging::parse(filter)?;
+    logging::parse(args.log.as_deref().unwrap_or(logging::DEFAULT_FILTER))?;
     Ok(Prepared {
         node: node.credentials(credentials.clone()),
         doors,

@@ -335,7 +335,7 @@ fn size_or_share(text: &str) -> Result<ByteSize, String> {
     Ok(ByteSize(all / 100 * percent.ok_or("expected a percentage from 1% to 100%")?))
 }
 
-/// Parses a duration in any case. Among lower-case units, `M` could mean minutes or months.
+/// Parses a duration in any case. If `M` is the only unit in upper case, it could mean minutes or months.
 fn time(text: &str) -> Result<humantime::Duration, String> {
     let mut upper_case_units =
         text.split(|c: char| !c.is_alphabetic()).filter(|unit| unit.contains(char::is_uppercase));

@@ -1,6 +1,6 @@
 //! Tests that settings work as people type them.
 
-use crate::support::{Reply, Spec, TempDir, assert_contains, keygen, printed_by, rumour, wait_all_list};
+use crate::support::{Reply, Spec, TempDir, assert_contains, keygen, rumour, wait_all_list};
 
 #[test]
 fn every_seed_of_a_list_with_spaces_is_used() {
@@ -46,15 +46,6 @@ fn max_memory_of_zero_is_no_limit() {
 }
 
 #[test]
-fn check_refuses_an_ambiguous_time() {
-    let dir = TempDir::new();
-    keygen(&dir, "cluster.key");
-    let mut check = rumour(dir.path(), &["config", "check", "--name", "a", "--key-file", "cluster.key"]);
-    let said = printed_by(check.env("RUMOUR_REBALANCE_AFTER", "5M"));
-    assert_contains(&said, &["rebalance-after", "write m for minutes, or months"]);
-}
-
-#[test]
 fn check_names_the_cause_of_a_wrong_guess() {
     let dir = TempDir::new();
     keygen(&dir, "cluster.key");
@@ -62,6 +53,8 @@ fn check_names_the_cause_of_a_wrong_guess() {
         ("--peers a:7400", "a node takes --seed (see `rumour config check --help`)"),
         ("--max-memory lots", "(see `rumour config check --help`)"),
         ("--redis 7000 --admin 7000", "because --redis has that address"),
+        ("--rebalance-after 5M", "write m for minutes, or months"),
+        ("--log verbose", "logs nothing"),
         ("--seed 127.0.0.1:0", "expected a seed"),
         ("--max-memory 1gb --disk tier --max-disk 0", "16 MB or more"),
     ] {

@@ -36,6 +36,7 @@ fn complete(status: Status) -> Status {
         "certificate": { "expires_ms": 1 },
         "configuration": {
             "number": 1, "generation": 1, "founded_ms": 1, "members": ["a"], "is_member": true,
+            "replicas": "3", "caught_up": true,
         },
         "conflicts_by_namespace": { "default": 1 },
         "disk": DiskStatus::default(),
@@ -44,12 +45,12 @@ fn complete(status: Status) -> Status {
         "rate_limits": crate::replica::report::status::RateLimitStatus::default(),
         "members": [{
             "node": "peer", "addr": "", "state": "healthy", "incarnation": "", "queued": 0, "clock_off_ms": 0,
-            "clock_fault": false, "link": crate::replica::report::status::LinkStatus::default(),
+            "clock_fault": false, "zone": "", "slots": 0, "link": crate::replica::report::status::LinkStatus::default(),
         }],
         "membership": {
             "blocked": { "reason": "no_majority", "nodes": ["a"], "since_ms": 1 },
             "suspended": { "slots": 1, "missing": ["a"], "since_ms": 1, "accept_loss_at_ms": 1 },
-            "slots_lost": 0, "awaiting_admission": [],
+            "slots_lost": 0, "awaiting_admission": [], "in_maintenance": [],
         },
         "namespaces": { "default": NamespaceStats::default() },
         "operations": [{

@@ -26,8 +26,8 @@ pub(super) struct Owner {
     pub(super) is_connected: bool,
     /// The local time at which it was first seen connected.
     pub(super) first_connected: Option<Hlc>,
-    /// Whether the time of its start has been compared with `met`.
-    pub(super) is_start_known: bool,
+    /// Whether it is decided if it is owed the debts from before `met`.
+    pub(super) are_earlier_debts_decided: bool,
     pub(super) slots: Option<OwnerSlots>,
     pub(super) progress: OwnerProgress,
     /// `None` until the first session.
@@ -84,7 +84,7 @@ impl Owner {
         Self {
             is_connected: false,
             first_connected: None,
-            is_start_known: false,
+            are_earlier_debts_decided: false,
             slots: None,
             progress: OwnerProgress::default(),
             capacity: None,

@@ -27,7 +27,7 @@ impl Confirmations {
     /// ended its fill. Such an owner applies the debts to other nodes only to the copies of that fill.
     pub(crate) fn poll_met_late(&mut self, owner: ActorId, both_ran_since_ms: u64) -> bool {
         self.owners.get_mut(&owner).is_some_and(|owner| {
-            !std::mem::replace(&mut owner.is_start_known, true)
+            !std::mem::replace(&mut owner.are_earlier_debts_decided, true)
                 && both_ran_since_ms.saturating_add(MEETING_MS) < owner.met.min(self.outage_at).millis()
         })
     }
@@ -37,7 +37,9 @@ impl Confirmations {
     pub(crate) fn poll_admitted_unseen(&mut self, member: ActorId) -> bool {
         let Some(owner) = self.owners.get_mut(&member) else { return false };
         let is_met_in_outage = owner.met.millis() <= self.outage_at.millis().saturating_add(MEETING_MS);
-        is_met_in_outage && !owner.is_connected && !std::mem::replace(&mut owner.is_start_known, true)
+        is_met_in_outage
+            && !owner.is_connected
+            && !std::mem::replace(&mut owner.are_earlier_debts_decided, true)
     }
 
     /// Dates the owners that a starting node met while its clock was still zero. They would otherwise inherit no

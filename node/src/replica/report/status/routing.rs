@@ -12,7 +12,6 @@ const WARNING_S: f64 = 3_600.0;
 
 /// The state of routing on one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 #[non_exhaustive]
 pub struct RoutingStatus {
     /// The node's route, which namespaces and connections may override: `local`, `decisions` or `all`.

@@ -11,13 +11,16 @@ use super::address::is_loopback;
 use super::tls::Tls;
 use crate::cli::Failure;
 
+/// Returns the TLS settings of an HTTP client. A system without CA certificates trusts no server, and can still use plain HTTP.
+pub(in crate::cli) fn tls_config(tls: &Tls) -> Result<ClientConfig, Failure> {
+    tls.config().or_else(|_| without_authorities()).map_err(Failure::failed)
+}
+
 /// Starts to build a client for `url`, without a timeout.
-pub(in crate::cli) fn builder(url: &Url, tls: &Tls) -> Result<ClientBuilder, Failure> {
-    // Plain HTTP must work on a system without CA certificates.
-    let config = if url.scheme() == "https" { tls.config() } else { without_authorities() };
-    let builder = Client::builder().tls_backend_preconfigured(config.map_err(Failure::failed)?).timeout(None);
+pub(in crate::cli) fn builder(url: &Url, tls: ClientConfig) -> ClientBuilder {
+    let builder = Client::builder().tls_backend_preconfigured(tls).timeout(None);
     // A proxy from `HTTP_PROXY` would connect to its own loopback interface.
-    Ok(if is_loopback(url.host_str().unwrap_or_default()) { builder.no_proxy() } else { builder })
+    if is_loopback(url.host_str().unwrap_or_default()) { builder.no_proxy() } else { builder }
 }
 
 fn without_authorities() -> Result<ClientConfig, rustls::Error> {

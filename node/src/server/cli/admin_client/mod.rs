@@ -13,8 +13,8 @@ use clap::Args;
 use reqwest::blocking::{Client, Response};
 use reqwest::{Method, StatusCode, header};
 use rumour_transport::certificates::explain;
-use rustls::CertificateError;
 use rustls::Error::{AlertReceived, InvalidCertificate, InvalidMessage};
+use rustls::{CertificateError, ClientConfig};
 use serde::de::DeserializeOwned;
 use url::Url;
 
@@ -47,7 +47,7 @@ pub(crate) struct AdminArgs {
 
 pub(super) struct AdminClient {
     address: Address,
-    client: Client,
+    tls: ClientConfig,
     token: Option<String>,
 }
 
@@ -74,15 +74,8 @@ impl AdminClient {
             Some(path) => Some(text_file::read_tokens(path)?),
             None => token_files.iter().find_map(|path| text_file::read_tokens(path).ok()),
         };
-        let url =
-            Url::parse(&address.url()).map_err(|error| Failure::usage(format!("{address}: {error}")))?;
-        let mut builder = http::builder(&url, &Tls { verifier: pinned.or(authorities), identity })?;
-        // The lookup comes first, because it takes longer than the timeout after a silent name server.
-        if let (Some(name), Ok(addrs)) = (url.domain(), url.socket_addrs(|| None)) {
-            builder = builder.resolve_to_addrs(name, &addrs);
-        }
-        let client = builder.connect_timeout(TIMEOUT).build().map_err(Failure::failed)?;
-        Ok(Self { address, client, token: tokens.into_iter().flatten().next() })
+        let tls = http::tls_config(&Tls { verifier: pinned.or(authorities), identity })?;
+        Ok(Self { address, tls, token: tokens.into_iter().flatten().next() })
     }
 
     pub(super) fn address(&self) -> &Address {
@@ -120,10 +113,24 @@ impl AdminClient {
         Ok(lines.filter_map(|line| line.strip_prefix("data: ").map(str::to_owned)))
     }
 
+    /// Looks the node up again, because it may have a new address. The lookup is outside the timeouts, because it takes
+    /// longer than those after a silent name server.
+    fn connect(&self, url: &Url) -> Result<Client, Failure> {
+        let mut builder = http::builder(url, self.tls.clone()).connect_timeout(TIMEOUT);
+        if let (Some(name), Ok(addrs)) = (url.domain(), url.socket_addrs(|| None)) {
+            builder = builder.resolve_to_addrs(name, &addrs);
+        }
+        builder.build().map_err(Failure::failed)
+    }
+
     fn send(&self, method: Method, path: &str, within: Option<Duration>) -> Result<Response, Failure> {
-        let mut request = self.client.request(method, format!("{}/{path}", self.address.url()));
+        let url = Url::parse(&format!("{}/{path}", self.address.url()));
+        let url = url.map_err(|error| self.unanswered(path, &error.to_string()))?;
+        let mut request = self.connect(&url)?.request(method, url);
         if let Some(token) = &self.token {
-            request = request.bearer_auth(token);
+            // This replaces the header that a login in the URL has set.
+            let bearer = format!("Bearer {token}").try_into().map_err(Failure::failed)?;
+            request = request.headers(header::HeaderMap::from_iter([(header::AUTHORIZATION, bearer)]));
         }
         if let Some(within) = within {
             request = request.timeout(within);

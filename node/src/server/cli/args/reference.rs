@@ -16,7 +16,7 @@ of [precedence](../operate/configuring.md). [Namespaces](namespaces.md#namespace
 are tables that only the file has.
 
 Whitespace around a value is ignored, except in a path from a flag or a variable. Keywords and units may be in \
-upper case, but a time such as `5M` is refused, because it could mean minutes or months. Commas or spaces separate the entries of a list. \
+upper case, but most settings refuse a time such as `5M`, because it could mean minutes or months. Commas or spaces separate the entries of a list. \
 `rumour config check` warns about values that probably do not mean what you intend.
 
 | flag, variable and key | meaning | default |

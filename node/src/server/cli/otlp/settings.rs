@@ -238,7 +238,7 @@ fn client(url: &Url) -> Result<Client, Failure> {
         }
         (None, None) => None,
     };
-    http::builder(url, &Tls { verifier, identity })?
+    http::builder(url, http::tls_config(&Tls { verifier, identity })?)
         .user_agent(format!("rumour/{VERSION} OTLP-Exporter-Rust"))
         .timeout(timeout.filter(|timeout| !timeout.is_zero()))
         .pool_idle_timeout(IDLE_LIMIT)

@@ -41,7 +41,7 @@ async fn broken_link_of_a_worker_degrades_the_verdict_of_a_server() {
     let mut status = Engine::offline(engine_at(1, 1_000_000)).status();
     let worker = serde_json::json!({
         "node": "worker", "addr": "", "state": "healthy", "incarnation": "", "queued": 0, "clock_fault": false,
-        "weight": 0,
+        "weight": 0, "zone": "", "slots": 0,
     });
     status.members = vec![serde_json::from_value(worker).unwrap()];
     status.configuration = Some(configuration(vec![status.node.clone()]));
