@@ -16,7 +16,7 @@ const BYTES_LIMIT: u64 = 16 << 20;
 
 /// Reads a file as text. `what` describes its contents in error messages.
 pub fn read(path: &Path, what: &str) -> Result<String, SettingsError> {
-    read_or_advise(path, what, "save the file as UTF-8, with LF or CRLF at the ends of its lines")
+    read_or_advise(path, what, "save the file as UTF-8")
 }
 
 /// Reads a file with certificates or a private key.
@@ -53,11 +53,18 @@ fn read_or_advise(path: &Path, what: &str, advice: &str) -> Result<String, Setti
             BYTES_LIMIT >> 20
         )));
     }
-    decode(&bytes).map_err(|line| {
+    let text = decode(&bytes).map_err(|line| {
         failed(&format_args!(
             "line {line} is not text in UTF-8, or in UTF-16 with a byte order mark: {advice}"
         ))
-    })
+    })?;
+    // A comment would swallow the line after it.
+    match first_line_with(&text, |c| c == '\r') {
+        Some(line) => {
+            Err(failed(&format_args!("line {line} has a lone carriage return: end lines with LF or CRLF")))
+        }
+        None => Ok(text),
+    }
 }
 
 /// Reads a file that holds exactly one key, in the format of `rumour keygen`.
@@ -119,13 +126,16 @@ pub fn private(options: &mut OpenOptions) -> &mut OpenOptions {
 /// Decodes UTF-8, or UTF-16 with a byte order mark. The error is the number of the first line that is not text.
 fn decode(bytes: &[u8]) -> Result<String, usize> {
     let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
-    // UTF-16 without a mark is valid UTF-8 with NULs, which would end up in a password. After a lone carriage return,
-    // a comment would swallow the next line.
-    let is_wrong = |c| matches!(c, '\0' | '\r') || is_malformed && c == char::REPLACEMENT_CHARACTER;
-    match text.lines().position(|line| line.contains(is_wrong)) {
-        Some(index) => Err(index + 1),
+    // UTF-16 without a mark is valid UTF-8 with NULs, which would end up in a password.
+    match first_line_with(&text, |c| c == '\0' || is_malformed && c == char::REPLACEMENT_CHARACTER) {
+        Some(line) => Err(line),
         None => Ok(text.into_owned()),
     }
+}
+
+/// Returns the number of the first line that has such a character.
+fn first_line_with(text: &str, is_sought: impl Fn(char) -> bool) -> Option<usize> {
+    text.lines().position(|line| line.contains(&is_sought)).map(|index| index + 1)
 }
 
 /// Returns the single value in a file, without surrounding spaces and quotes.
@@ -170,7 +180,6 @@ mod tests {
             assert_eq!(decode(bytes).as_deref(), Ok("clé\r\n"));
         }
         assert_eq!(decode(b"\ncl\xE9"), Err(2));
-        assert_eq!(decode(b"a\r\nb\rc"), Err(2));
         assert_eq!(decode(b"a\0b\0"), Err(1));
         assert_eq!(decode(&little[..5]), Err(1));
     }
