@@ -278,6 +278,7 @@ where
     Fut: Future<Output = T>,
     T: Send + 'static,
 {
+    rumour_transport::certificates::prepare_parser();
     let budget = settings.wall_budget;
     let seed = settings.seed;
     let stop = Arc::new(Notify::new());

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rustls::pki_types::UnixTime;
 use x509_parser::prelude::{
-    ASN1Time, ExtendedKeyUsage, X509Certificate, X509Version, parse_x509_certificate,
+    ASN1Time, ExtendedKeyUsage, FromDer, X509Certificate, X509Extension, X509Version, parse_x509_certificate,
 };
 
 use super::algorithms::{KeyKind, signature_problem};
@@ -97,6 +97,13 @@ impl<'a> Fields<'a> {
             "may not sign handshakes (its keyUsage lacks digitalSignature): issue one that includes it";
         (!may_sign).then(|| problem.to_owned())
     }
+}
+
+/// Builds the parser's global table now, instead of at its first use. The table takes the keys of a hash map from its
+/// thread, which would change the order of that thread's later maps in the simulator.
+pub fn prepare_parser() {
+    const BASIC_CONSTRAINTS: &[u8] = &[0x30, 9, 6, 3, 0x55, 0x1D, 0x13, 4, 2, 0x30, 0];
+    let _ = X509Extension::from_der(BASIC_CONSTRAINTS);
 }
 
 /// A time before 1970 is treated as the start of 1970.

@@ -18,6 +18,7 @@ use rustls::sign::CertifiedKey;
 
 pub use explanation::explain;
 pub(crate) use explanation::version_problem;
+pub use fields::prepare_parser;
 use fields::{Fields, Purpose};
 pub use provider::provider;
 pub use verifier::Verifier;
