@@ -5,7 +5,10 @@ use super::*;
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "inherited-horizon",
     summary: "a node is filled by a peer that has evicted counters and hashes: its first update recalls them",
-    evidence: &[EVICTION],
+    evidence: &[
+        EVICTION,
+        Evidence::new("a fill from the evicting peer", |report| report.parameters.contains_key("lacked")),
+    ],
     ..Scenario::on(3, |world, _| play(cluster_of(&world, &[LARGE, SMALL, LARGE], Tuning::default()), steps))
 };
 
@@ -27,8 +30,9 @@ async fn steps(cluster: &Cluster) -> Result<(), Setback> {
     cluster.slow_down_both_ways(FILLED, &[HOLDER], Some(LinkFaults::latency(HOLDER_DELAY_MS)));
     start(cluster, FILLED).await;
     cluster.wait_until_serving(FILLED).await;
-    if keys.iter().all(|key| cluster.stores(FILLED, key.name.as_bytes())) {
-        return Err("the node has copied the keys from their holder before it served".into());
+    // The node chooses the peer from which it fills.
+    if !keys.iter().all(|key| cluster.stores(FILLED, key.name.as_bytes())) {
+        cluster.world().parameter("lacked", true);
     }
 
     let filled = cluster.try_cache(FILLED)?;
