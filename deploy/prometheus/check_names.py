@@ -21,10 +21,7 @@ RULES = re.sub(r"(?m)^\s*#.*", "", (HERE / "rules.yml").read_text())
 RUNBOOK = (HERE / "../../docs/runbook.md").read_text()
 DASHBOARD = json.loads((HERE / "../grafana/dashboard.json").read_text())
 # Released names stay, although promtool dislikes their unit.
-EXCUSED = {
-    f"rumour_{name}_ms metric names should not contain abbreviated units"
-    for name in ("agreed", "forced")
-}
+EXCUSED = {f"rumour_{name}_ms metric names should not contain abbreviated units" for name in ("agreed", "forced")}
 # Some metrics exist only with a certificate, snapshots, a source or a lock group.
 SETTINGS = """
 key_file = "cluster.key"
