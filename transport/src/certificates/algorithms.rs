@@ -1,6 +1,6 @@
 //! Names the keys and signatures that ring does not support. ring itself only reports that something is invalid.
 
-use x509_parser::asn1_rs::ToDer;
+use x509_parser::asn1_rs::{Tag, ToDer};
 use x509_parser::public_key::PublicKey;
 use x509_parser::x509::{AlgorithmIdentifier, SubjectPublicKeyInfo};
 
@@ -42,7 +42,10 @@ impl KeyKind {
     }
 
     fn of_curve(algorithm: &AlgorithmIdentifier<'_>) -> Self {
-        let curve = algorithm.parameters().and_then(|curve| curve.as_oid().ok());
+        let curve = algorithm
+            .parameters()
+            .filter(|curve| curve.tag() == Tag::Oid)
+            .and_then(|name| name.as_oid().ok());
         match curve.map(|curve| curve.to_id_string()).as_deref() {
             Some("1.2.840.10045.3.1.7" | "1.3.132.0.34") => Self::Supported,
             Some("1.3.132.0.35") => Self::Unsupported("a P-521 key"),
