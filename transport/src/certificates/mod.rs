@@ -94,7 +94,7 @@ impl OwnCertificate {
             .or_else(|| own.usage_problem(Purpose::Server))
             .or_else(|| (!own.has_alternative_names()).then(|| explanation::NO_NAMES.to_owned()))
             .or_else(|| (now < own.not_before()).then(|| explanation::not_valid_yet(own.not_before())))
-            .or_else(|| own.signature_problem().filter(|_| !own.is_self_issued()))
+            .or_else(|| if own.is_self_issued() { None } else { own.signature_problem() })
     }
 }
 
