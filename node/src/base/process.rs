@@ -1,6 +1,7 @@
 //! Process information from Linux. On other systems all values are unknown, except the machine's memory on macOS.
 //!
-//! Each figure is read by itself. `procfs` refuses a whole file that lacks one of its fields, as a sandbox's files can.
+//! In a sandbox, a file in `/proc` can lack fields. The `procfs` crate then rejects the whole file, so this module
+//! parses each field separately.
 
 use std::fs::read_to_string;
 use std::path::Path;

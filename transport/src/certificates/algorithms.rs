@@ -61,7 +61,7 @@ impl KeyKind {
         Some(format!("has {name}, which is not supported: {SUPPORTED_KEYS}"))
     }
 
-    /// Explains why ring refused to sign with the private key of a certificate for this kind of key.
+    /// Explains why the `ring` crate rejected the private key, given that its certificate has this kind of key.
     pub(super) fn signing_problem(&self) -> String {
         match self.name_if_unsupported(|bits| matches!(bits, 2048 | 3072 | 4096)) {
             Some(name) => format!("the certificate is for {name}, which is not supported: {SUPPORTED_KEYS}"),

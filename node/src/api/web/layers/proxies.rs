@@ -95,7 +95,7 @@ impl TrustedProxies {
 }
 
 /// Splits a header from its end. A quoted value stays whole, because a proxy may copy it from the client's `Host`.
-/// The libraries for this header split at every comma, which lets a client choose its address.
+/// The crates that parse `Forwarded` also split at a quoted comma, so a client could forge its address.
 fn rsplit_outside_quotes(text: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
     let mut is_quoted = false;
     text.rsplit(move |byte| {
