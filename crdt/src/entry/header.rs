@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::expiry::record_replaced_expiry;
-use super::{Body, ENTRY_DOTS_LIMIT, Entry, ExpiryRegister, NEVER, fingerprint_of};
+use super::{Body, ENTRY_DOTS_LIMIT, Entry, ExpiryRegister, Marks, NEVER, fingerprint_of};
 use crate::packing::{Packer, Unpacker};
 use crate::{ActorId, Contents, Dot, Kind, Stamp, VersionVector, varint};
 
@@ -16,7 +16,8 @@ pub(super) const EXPIRY_CHANGED: u64 = 1 << 4;
 pub(super) const HAS_EPOCH: u64 = 1 << 5;
 pub(super) const VALUE: u64 = 1 << 7;
 pub(super) const HAS_VECTOR: u64 = 1 << 10;
-pub(super) const HEADER_FLAGS: u64 = EXPIRES | EXPIRY_CHANGED | HAS_EPOCH | VALUE | HAS_VECTOR;
+pub(super) const CONDITIONAL: u64 = 1 << 13;
+pub(super) const HEADER_FLAGS: u64 = EXPIRES | EXPIRY_CHANGED | HAS_EPOCH | VALUE | HAS_VECTOR | CONDITIONAL;
 
 /// A borrowed [`Entry`] without its contributions. It cannot represent tags, compression, competing expiries or an
 /// expiry that was applied.
@@ -29,6 +30,7 @@ pub struct Header<'a> {
     pub(super) expires_at_ms: Option<u64>,
     /// The stamp of an expiry that was changed separately from the value.
     pub(super) expiry_stamp: Option<Stamp>,
+    pub(super) is_conditional: bool,
 }
 
 pub(super) fn kind_flags(kind: Option<Kind>) -> u64 {
@@ -50,7 +52,7 @@ pub(super) fn unpack_flags(from: &mut &[u8]) -> (u64, Option<u64>) {
 impl Entry {
     /// Returns the header, or `None` if it cannot represent this entry.
     pub fn header(&self) -> Option<Header<'_>> {
-        (self.marks.is_none() && !self.has_rivals() && !matches!(self.body, Body::Expired))
+        (self.has_only_header_marks() && !self.has_rivals() && !matches!(self.body, Body::Expired))
             .then(|| self.bare_header())
     }
 
@@ -62,6 +64,7 @@ impl Entry {
             value: if let Body::Value(value) = &self.body { Some(value) } else { None },
             expires_at_ms: (self.expires_at_ms != NEVER).then_some(self.expires_at_ms),
             expiry_stamp: self.expiry_register.as_ref().map(|register| register.stamp()),
+            is_conditional: self.is_conditional(),
         }
     }
 
@@ -92,7 +95,21 @@ impl<'a> Header<'a> {
             value,
             expires_at_ms: expires_at_ms.filter(|at_ms| *at_ms != NEVER),
             expiry_stamp: None,
+            is_conditional: false,
         }
+    }
+
+    /// Sets whether the value has the mark of a [conditional write](Entry::mark_conditional).
+    #[inline]
+    #[must_use]
+    pub fn conditional(self, is_conditional: bool) -> Self {
+        Self { is_conditional, ..self }
+    }
+
+    /// Returns [`Entry::is_conditional`].
+    #[inline]
+    pub fn is_conditional(&self) -> bool {
+        self.is_conditional
     }
 
     /// Returns [`Entry::stamp`].
@@ -138,7 +155,7 @@ impl<'a> Header<'a> {
             expiry_register: self.expiry_register(),
             seen: self.seen,
             contents,
-            marks: None,
+            marks: self.is_conditional.then(|| Box::new(Marks { is_conditional: true, ..Marks::default() })),
         }
     }
 
@@ -194,6 +211,7 @@ impl<'a> Header<'a> {
     pub(super) fn join(&mut self, other: &Header<'_>) -> bool {
         let is_later = other.expiry_stamp > self.expiry_stamp;
         let mut changed = is_later;
+        self.is_conditional |= other.is_conditional;
         if is_later || !other.seen.iter().all(|dot| self.seen.covers(dot)) {
             let (winner, loser) =
                 if is_later { (&other.seen, &self.seen) } else { (&self.seen, &other.seen) };
@@ -231,6 +249,9 @@ impl<'a> Header<'a> {
         if self.value.is_some() && kind.is_some_and(|kind| kind != Kind::String) {
             return Err("it has a value and a collection");
         }
+        if self.is_conditional && self.value.is_none() {
+            return Err("it has the mark of a conditional write but no value");
+        }
         Ok(())
     }
 
@@ -250,6 +271,7 @@ impl<'a> Header<'a> {
             | flag(EXPIRY_CHANGED, self.expiry_stamp.is_some())
             | flag(HAS_EPOCH, self.stamp != Stamp::ZERO)
             | flag(VALUE, self.value.is_some())
+            | flag(CONDITIONAL, self.is_conditional)
             | flag(HAS_VECTOR, !self.seen.is_only(self.stamp.dot()));
         self.repack_flags(out, flags | others);
     }
@@ -281,6 +303,7 @@ impl<'a> Header<'a> {
         let stamp = if flags & HAS_EPOCH != 0 { from.stamp() } else { Stamp::ZERO };
         let seen = if flags & HAS_VECTOR != 0 { VersionVector::unpack(from) } else { stamp.dot().into() };
         let expiry_stamp = (flags & EXPIRY_CHANGED != 0).then(|| from.stamp());
-        Self { stamp, seen, value: (flags & VALUE != 0).then(|| from.bytes()), expires_at_ms, expiry_stamp }
+        let value = (flags & VALUE != 0).then(|| from.bytes());
+        Self { stamp, seen, value, expires_at_ms, expiry_stamp, is_conditional: flags & CONDITIONAL != 0 }
     }
 }

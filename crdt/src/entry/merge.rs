@@ -57,6 +57,7 @@ impl Entry {
     /// Merges a state that has the same epoch and type, or of which one replaces the other entirely.
     #[inline]
     pub(super) fn merge_in_order(&mut self, other: &Self, merged: &mut Merged) {
+        let shares_mark = (self.is_conditional() || other.is_conditional()) && self.stamp == other.stamp;
         let is_expired = |entry: &Self| matches!(entry.body, Body::Expired);
         let is_expired_value = (is_expired(self) || is_expired(other))
             && self.stamp == other.stamp
@@ -81,6 +82,9 @@ impl Entry {
         }
         if is_expired_value {
             self.note_value();
+        }
+        if shares_mark {
+            self.mark_conditional();
         }
     }
 

@@ -4,6 +4,7 @@
 //! Eviction, tombstone collection and conflict notification are implemented in the node.
 
 mod compression;
+mod conditional;
 mod conflict;
 mod contribute;
 mod difference;
@@ -108,11 +109,17 @@ struct Marks {
     tags: Tags,
     is_compressed: bool,
     is_patch: bool,
+    is_conditional: bool,
 }
 
 impl Marks {
     fn of(tags: Tags, is_compressed: bool) -> Option<Box<Self>> {
-        (!tags.is_empty() || is_compressed).then(|| Box::new(Self { tags, is_compressed, is_patch: false }))
+        Self { tags, is_compressed, ..Self::default() }.boxed()
+    }
+
+    /// Returns `None` if nothing is marked.
+    fn boxed(self) -> Option<Box<Self>> {
+        (self != Self::default()).then(|| Box::new(self))
     }
 }
 
@@ -165,10 +172,9 @@ impl Entry {
     /// Takes the written value so that the entry that [replaces](Self::value) this one can reuse it. Returns
     /// `None` if there is no value, or if the value has contributions, has tags or is compressed.
     pub fn take_value(&mut self) -> Option<Bytes> {
+        let is_plain = self.is_plain();
         match &mut self.body {
-            Body::Value(value) if self.contents.is_none() && self.marks.is_none() => {
-                Some(std::mem::take(value))
-            }
+            Body::Value(value) if is_plain => Some(std::mem::take(value)),
             _ => None,
         }
     }

@@ -14,7 +14,7 @@
 
 use bytes::Bytes;
 
-use super::header::{self, HAS_EPOCH, Header, VALUE};
+use super::header::{self, CONDITIONAL, HAS_EPOCH, Header, VALUE};
 use super::{Body, Entry};
 use crate::fields::borrowed::string_of;
 use crate::fields::packed_fields::PackedFields;
@@ -30,6 +30,7 @@ const EXPIRED: u64 = 1 << 8;
 pub(super) const INVISIBLE: u64 = 1 << 9;
 const ON_VALUE: u64 = 1 << 11;
 pub(super) const SPENT_SHARES: u64 = 1 << 12;
+const LIST_OR_STREAM: u64 = 1 << 14;
 
 /// A read-only view of an [`Entry`] that [`Entry::pack`] has encoded into a compact byte string.
 ///
@@ -130,7 +131,7 @@ impl Entry {
 
     /// Returns `false` if [`pack`](Self::pack) would certainly fail. Takes constant time.
     pub fn may_pack(&self) -> bool {
-        self.marks.is_none()
+        self.has_only_header_marks()
             && !self.has_rivals()
             && !matches!(&self.body, Body::Value(value) if value.len() > VALUE_BYTES_LIMIT)
             && self.contents().is_none_or(Contents::may_pack)
@@ -143,6 +144,7 @@ impl Entry {
             | flag(EXPIRED, matches!(self.body, Body::Expired))
             | flag(INVISIBLE, !self.is_visible())
             | flag(SPENT_SHARES, contents.is_some_and(Contents::has_spent_shares))
+            | flag(LIST_OR_STREAM, self.is_list_or_stream())
             | flag(ON_VALUE, contents.is_some_and(Contents::is_on_value));
         let metadata = contents.map_or_default(Metadata::of);
         let base = contents.map_or_else(|| Base::new(self.stamp), Contents::base);
@@ -170,6 +172,18 @@ impl<'a> PackedEntry<'a> {
     #[inline]
     pub fn has_spent_shares(&self) -> bool {
         self.has(SPENT_SHARES)
+    }
+
+    /// Returns [`Entry::is_conditional`].
+    #[inline]
+    pub fn is_conditional(&self) -> bool {
+        self.has(CONDITIONAL)
+    }
+
+    /// Returns [`Entry::is_list_or_stream`].
+    #[inline]
+    pub fn is_list_or_stream(&self) -> bool {
+        self.has(LIST_OR_STREAM)
     }
 
     /// Returns whether the body is [`Body::Expired`].

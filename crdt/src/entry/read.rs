@@ -50,6 +50,13 @@ impl Entry {
         }
     }
 
+    /// Returns whether the contents are those of a list or a stream, even if they have expired.
+    #[inline]
+    pub fn is_list_or_stream(&self) -> bool {
+        self.values()
+            .is_some_and(|fields| matches!(ValueType::of(fields), ValueType::List | ValueType::Stream))
+    }
+
     /// Returns the value at `now_ms` (Unix milliseconds), with a counter formatted as decimal text. Returns
     /// `None` if there is no value or the key has another type.
     pub fn live_value(&self, now_ms: u64) -> Option<Bytes> {

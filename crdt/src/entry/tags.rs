@@ -100,12 +100,13 @@ impl Entry {
     /// Attaches tags to the value. They remain until the value is replaced.
     #[must_use]
     pub fn tagged(self, tags: Tags) -> Self {
-        Self { marks: Marks::of(tags, self.is_compressed()), ..self }
+        let marks = self.marks.map_or_default(|marks| *marks);
+        Self { marks: Marks { tags, ..marks }.boxed(), ..self }
     }
 
     /// Returns whether the entry is a plain register, without contributions, tags or compression.
     pub fn is_plain(&self) -> bool {
-        self.contents.is_none() && self.marks.is_none()
+        self.contents.is_none() && self.has_only_header_marks()
     }
 
     /// Returns the entry's tags.

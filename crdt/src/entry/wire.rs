@@ -40,9 +40,11 @@ pub(super) enum AnyBody<V, B> {
     Compressed(Tags, B),
     /// The tags, whether the value is compressed, and the edits of a [patch](super::patch). It is never stored.
     Patch(Tags, bool, V),
+    /// A body with the [mark](Entry::mark_conditional) of a conditional write. Snapshots do not have it.
+    Conditional(Tags, B),
 }
 
-/// Serializes a body with marks as one of the last three variants of [`AnyBody`].
+/// Serializes a body with marks as one of the last four variants of [`AnyBody`].
 struct MarkedView<'a> {
     marks: &'a Marks,
     body: &'a Body,
@@ -59,7 +61,11 @@ impl Serialize for MarkedView<'_> {
             patch.serialize_field(edits)?;
             return patch.end();
         }
-        let (index, name) = if self.marks.is_compressed { (4, "Compressed") } else { (3, "Tagged") };
+        let (index, name) = match self.marks {
+            Marks { is_compressed: true, .. } => (4, "Compressed"),
+            Marks { is_conditional: true, .. } => (6, "Conditional"),
+            _ => (3, "Tagged"),
+        };
         let mut tagged = serializer.serialize_tuple_variant("AnyBody", index, name, 2)?;
         tagged.serialize_field(&self.marks.tags)?;
         tagged.serialize_field(self.body)?;
@@ -200,6 +206,7 @@ impl TryFrom<EntryRef<'_>> for Entry {
             AnyBody::Expired => AnyBody::Expired,
             AnyBody::Tagged(tags, body) => AnyBody::Tagged(tags, body.to_body()),
             AnyBody::Compressed(tags, body) => AnyBody::Compressed(tags, body.to_body()),
+            AnyBody::Conditional(tags, body) => AnyBody::Conditional(tags, body.to_body()),
             AnyBody::Patch(tags, is_compressed, edits) => {
                 AnyBody::Patch(tags, is_compressed, Bytes::copy_from_slice(edits))
             }
@@ -223,7 +230,9 @@ impl TryFrom<WireEntry> for Entry {
             AnyBody::Value(value) => (None, Body::Value(value)),
             AnyBody::Tombstone => (None, Body::Tombstone),
             AnyBody::Expired => (None, Body::Expired),
-            AnyBody::Tagged(_, Body::Tombstone) | AnyBody::Compressed(_, Body::Tombstone) => {
+            AnyBody::Tagged(_, Body::Tombstone)
+            | AnyBody::Compressed(_, Body::Tombstone)
+            | AnyBody::Conditional(_, Body::Tombstone) => {
                 return Err(MalformedEntry::TagsMisplaced);
             }
             AnyBody::Compressed(_, Body::Value(value)) if expanded_len(&value).is_none() => {
@@ -233,9 +242,13 @@ impl TryFrom<WireEntry> for Entry {
                 let marks = Marks::of(checked(tags)?, is_compressed);
                 (Some(marks.ok_or(MalformedEntry::TagsMisplaced)?), body)
             }
+            AnyBody::Conditional(tags, body) => {
+                (Marks { tags: checked(tags)?, is_conditional: true, ..Marks::default() }.boxed(), body)
+            }
             AnyBody::Patch(..) if wire.contents.is_some() => return Err(MalformedEntry::TwoTypes),
             AnyBody::Patch(tags, is_compressed, edits) => {
-                let marks = Marks { tags: checked(tags)?, is_compressed, is_patch: true };
+                let marks =
+                    Marks { tags: checked(tags)?, is_compressed, is_patch: true, is_conditional: false };
                 (Some(Box::new(marks)), Body::Value(edits))
             }
         };

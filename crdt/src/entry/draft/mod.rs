@@ -131,10 +131,10 @@ impl<'a> Draft<'a> {
         }
         let latest = contents.latest();
         let metadata = Metadata::of(contents);
-        let Header { stamp, seen, value: None, expires_at_ms, expiry_stamp } = entry.header()? else {
+        let Header { stamp, seen, value: None, expires_at_ms, expiry_stamp, .. } = entry.header()? else {
             return None;
         };
-        let header = Header { stamp, seen, value: None, expires_at_ms, expiry_stamp };
+        let header = Header { stamp, seen, value: None, expires_at_ms, expiry_stamp, is_conditional: false };
         Some(Self {
             form: Form::Entry(entry),
             latest,

@@ -172,6 +172,9 @@ impl Engine {
             written = options.condition.holds(key.kind().is_some());
             if written {
                 key.set(value.clone(), expiry);
+                if options.condition != Condition::Always {
+                    key.mark_conditional();
+                }
                 key.tag(basis.tags.clone());
             }
         };

@@ -35,7 +35,10 @@ impl Engine {
     ) {
         let notify = || self.inner.on_change(key, ChangeCause::Write { listener: self.listener });
         match written {
-            WriteEffect::Change(None) => self.replicate(key, None),
+            WriteEffect::Change(None) => {
+                self.inner.store.access_hints().hint_unchanged(key);
+                self.replicate(key, None);
+            }
             WriteEffect::Silent(change) => self.replicate(key, change),
             WriteEffect::Change(change) => {
                 notify();

@@ -149,9 +149,23 @@ impl Engine {
             let written = options.condition.holds(key.kind().is_some());
             if written {
                 key.update(value, options.expiry);
+                if options.condition != Condition::Always {
+                    key.mark_conditional();
+                }
             }
             written
         })
+    }
+
+    /// Like [`set`](Self::set), for a conditional write of several keys whose condition the caller has checked.
+    pub(crate) fn set_checked(&self, key: &[u8], value: Bytes, expiry: SetExpiry) -> Result<(), CacheError> {
+        self.limits().check_value(value.len())?;
+        self.check_memory()?;
+        let set = |key: &mut Writer<'_>| {
+            key.update(value, expiry);
+            key.mark_conditional();
+        };
+        if expiry == SetExpiry::Keep { self.write(key, set) } else { self.overwrite(key, set) }
     }
 
     /// Like [`set`](Self::set) without a condition, for a value that the caller would have to copy.

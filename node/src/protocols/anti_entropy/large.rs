@@ -361,7 +361,7 @@ impl Serve<SyncDifference> for SyncService {
         SyncDifference(request): SyncDifference,
     ) -> Result<PeerCopy<Difference>, RequestRefused> {
         let link = self.peers.sender(from).map_err(unavailable)?;
-        let reply = self.reads.difference(request);
+        let reply = self.reads.difference(from, request);
         await_units(&self.replica, &from.node, Some(&link)).await.map_err(unavailable)?;
         Ok(reply)
     }

@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout};
 use super::SyncRequest;
 use super::messages::SyncReply;
 use crate::base::timeouts::SYNC_STALL_TIMEOUT;
-use crate::protocols::peers::{PeerError, Rpc};
+use crate::protocols::peers::{PeerError, Rpc, version_6};
 use crate::replica::Replica;
 
 /// The interval at which a message that waits for the log checks whether that is still of use.
@@ -31,13 +31,16 @@ pub(super) async fn ask(
     replica: &Replica,
     link: &Peer,
     number: u32,
-    request: SyncRequest,
+    mut request: SyncRequest,
 ) -> Result<Answered, PeerError> {
     // On a slow link, the entries in either direction would otherwise be refused as too old.
     let has_entries = matches!(request, SyncRequest::Exchange { .. });
     let _transfer = has_entries.then(|| replica.progress().begin_transfer(Instant::now()));
     if request.shows_state() {
         await_units(replica, link.node(), Some(link)).await?;
+    }
+    if let SyncRequest::Exchange { entries, .. } = &mut request {
+        version_6::unmark_for(link, entries.iter_mut().map(|(_, entry)| entry));
     }
     let (reply, bytes) = if is_bulk(&request) {
         request.transfer_counted(link, SYNC_STALL_TIMEOUT).await?

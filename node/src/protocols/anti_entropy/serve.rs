@@ -39,7 +39,10 @@ impl Serve<SyncRequest> for SyncService {
             respond(&self.replica, &from.node, actor, request, Instant::now()).map_err(refuse)?;
         loop {
             match answer {
-                SyncAnswer::Ready(reply) => {
+                SyncAnswer::Ready(mut reply) => {
+                    if let SyncReply::Exchange { entries, .. } = &mut reply {
+                        self.peers.unmark_reply(from, entries.iter_mut().map(|(_, entry)| entry));
+                    }
                     if shows_state {
                         let link = self.peers.sender(from);
                         await_units(&self.replica, &from.node, link.as_ref().ok())

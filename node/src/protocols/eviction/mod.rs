@@ -2,6 +2,7 @@
 
 mod task;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -19,7 +20,8 @@ use crate::replica::Replica;
 use crate::replica::store::{Hint, HotKeys};
 pub(crate) use task::EvictionHost;
 
-/// Reports reads to another owner, which replies with the positions of the keys that it wants.
+/// Reports reads to an owner, which replies with the positions of the keys that it wants. An empty report asks for
+/// the receiver's reports.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ReadHints(Vec<Hint>);
 
@@ -62,11 +64,25 @@ impl EvictionService {
         Self { peers: peers.clone(), replica: peers.replica.clone(), progress, sync, jobs: Jobs::default() }
     }
 
+    /// Asks each peer once for its hints when this node nears its limit. A peer with more memory would otherwise send
+    /// none until the first keys are evicted. `asked` holds the connected peers that were asked.
+    fn request_hints(self: &Arc<Self>, peers: &[Peer], asked: &mut BTreeSet<ActorId>) {
+        let store = &self.replica.store;
+        if !store.is_eviction_enabled() || !store.is_near_eviction() || self.replica.is_lite() {
+            return;
+        }
+        let before = std::mem::replace(asked, peers.iter().map(actor_of).collect());
+        for peer in peers.iter().filter(|peer| !before.contains(&actor_of(peer))).cloned() {
+            // If the request fails, the peer starts once it learns of an eviction.
+            self.peers.spawn(async move { _ = ReadHints(Vec::new()).send(&peer, REPLY_TIMEOUT).await });
+        }
+    }
+
     fn send_hints(self: &Arc<Self>, peers: &[Peer]) {
         let store = &self.replica.store;
         let is_limited = |peer: &&Peer| store.progress().capacity_of(actor_of(peer)).is_limited;
         let limited: Vec<&Peer> = peers.iter().filter(is_limited).collect();
-        store.access_hints().collect_hints(!limited.is_empty() && store.is_near_eviction());
+        store.access_hints().collect_hints(!limited.is_empty());
         let hints = store.access_hints().take_hints();
         for peer in limited.into_iter().filter(|_| !hints.is_empty()) {
             let mut owned = hints.clone();
@@ -94,6 +110,9 @@ impl Serve<ReadHints> for EvictionService {
         _: &PeerInfo,
         ReadHints(hints): ReadHints,
     ) -> Result<Vec<Position>, RequestRefused> {
+        if hints.is_empty() {
+            self.replica.store.access_hints().handle_request();
+        }
         Ok(self.replica.store.access_hints().apply_hints(hints, self.replica.clock.now_ms()))
     }
 }

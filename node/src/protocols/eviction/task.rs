@@ -1,6 +1,6 @@
 //! The background work of a cache with a memory limit: confirmations, access hints, and starting the repairs that are due.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,13 +45,15 @@ impl EvictionService {
     pub(crate) async fn run(self: Arc<Self>, host: impl EvictionHost) {
         let store = &self.replica.store;
         let mut sessions = BTreeMap::new();
+        let mut asked_for_hints = BTreeSet::new();
         for round in 0..=usize::MAX {
-            let is_needed = store.has_evicted_keys() || store.is_eviction_enabled();
+            let is_needed = store.may_any_evict();
             sleep(if is_needed { TICK } else { IDLE_TICK }).await;
             if !is_needed {
                 continue;
             }
             let peers = self.peers.track_owners();
+            self.request_hints(&peers, &mut asked_for_hints);
             self.send_hints(&peers);
             if !store.has_evicted_keys() {
                 continue;

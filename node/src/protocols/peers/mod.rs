@@ -5,6 +5,7 @@ mod jobs;
 mod lite;
 mod rpc;
 pub(crate) mod send_queue;
+pub(crate) mod version_6;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -189,7 +189,8 @@ impl ReadService {
         self.invalidation.send_before_reply(from).await?;
         let keys = request.keys.iter().map(|asked| &asked.key[..]);
         replica.subscriptions.lock().track(from.incarnation, keys);
-        let reply = answer(self, from, &request, add_positions).await.map_err(unavailable)?;
+        let mut reply = answer(self, from, &request, add_positions).await.map_err(unavailable)?;
+        self.peers.unmark_reply(from, reply.entries.iter_mut().map(|(_, entry)| entry));
         if !is_lite(from.incarnation) {
             let absent = reply.evicted.keys().filter_map(|index| request.keys.get(*index as usize));
             absent.for_each(|asked| store.note_asked_for(&asked.key));

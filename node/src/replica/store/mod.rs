@@ -70,6 +70,7 @@ use eviction::hints::Hints;
 pub(crate) use eviction::hot_keys::HotKeys;
 pub use eviction::memory::{EvictionPolicy, MemoryLimit, UnknownPolicy};
 use eviction::newcomers::{NewcomerCounts, Newcomers};
+pub(crate) use eviction::state::STATE_VALUE_BYTES_LIMIT;
 pub(crate) use expiry::ExpiryCursor;
 pub(crate) use flush::apply_flush;
 use garbage::Garbage;
@@ -223,7 +224,8 @@ impl Store {
         let now_ms = now_ms();
         self.hide_stored(key, now_ms);
         let read = |held: Held<'_>| read(held, now_ms);
-        let read = match self.shard(slot).read(target, now_ms, read) {
+        let is_foreign = || !self.slots.held.contains(slot);
+        let read = match self.shard(slot).read(target, now_ms, is_foreign, read) {
             Ok(seen) => return seen,
             Err(read) => read,
         };
@@ -234,7 +236,7 @@ impl Store {
         }
         // An expired entry is kept until every member knows of it, which takes memory.
         self.keep_within_limit();
-        self.shard(slot).read(target, now_ms, read).unwrap_or_else(|_| None)
+        self.shard(slot).read(target, now_ms, is_foreign, read).unwrap_or_else(|_| None)
     }
 
     /// Reads a key for a peer. Unlike `look`, it does not count as an access and evicts nothing.

@@ -280,7 +280,9 @@ impl PortionWriter {
         self.add(key, entry);
     }
 
-    fn add(&mut self, key: Bytes, entry: Entry) {
+    fn add(&mut self, key: Bytes, mut entry: Entry) {
+        // The stored format has no place for the mark.
+        entry.unmark_conditional();
         self.part_bytes += key.len() + entry.heap_bytes() + size_of::<(Bytes, Entry)>();
         self.part.entries.push((key, entry));
     }

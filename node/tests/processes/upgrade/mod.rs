@@ -33,8 +33,9 @@ const ROUND_PAUSE: Duration = Duration::from_millis(50);
 const COLLECTION_LIMIT: Duration = Duration::from_secs(300);
 
 /// One key of each type: the write, the read that checks it, and the expected value.
-const TYPED_KEYS: [(&str, &str, &str); 9] = [
+const TYPED_KEYS: [(&str, &str, &str); 10] = [
     ("SET text value EX 100000", "GET text", "value"),
+    ("SET lock token NX EX 100000", "GET lock", "token"),
     ("INCRBY counter 7", "GET counter", "7"),
     ("HSET hash field value", "HGET hash field", "value"),
     ("ZADD sorted 1.5 member", "ZSCORE sorted member", "1.5"),
@@ -190,7 +191,11 @@ fn while_writing(specs: &[Spec], steps: impl FnOnce(&dyn Fn(usize))) -> Vec<Stri
             let mut client = quorum_client(ports[(away.load(Relaxed) + 1) % ports.len()]);
             for part in 0..20 {
                 let key = format!("upgrade:{number}:{part}");
-                let writes = [format!("SET {key} {key}"), format!("HSET hash:{number} {key} {key}")];
+                let writes = [
+                    format!("SET {key} {key}"),
+                    format!("HSET hash:{number} {key} {key}"),
+                    format!("SET lock:{key} token NX EX 100000"),
+                ];
                 if writes.iter().all(|write| !matches!(client.say(write), Reply::Error(_))) {
                     acknowledged.lock().unwrap().push(key);
                 }

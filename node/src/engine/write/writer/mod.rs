@@ -16,7 +16,7 @@ use crate::replica::error::CacheError;
 use crate::replica::namespace::KeyRules;
 use crate::replica::outbox::OutboundChange;
 use crate::replica::state::limits::WriteLimits;
-use crate::replica::store::{Held, ReplacedDots, Store};
+use crate::replica::store::{Held, ReplacedDots, STATE_VALUE_BYTES_LIMIT, Store};
 pub(in crate::engine) use counters::{float_amount, integer_total};
 
 /// Exclusive access to a key while it is being changed. No reader sees an intermediate state, and the changes
@@ -195,6 +195,16 @@ impl<'a> Writer<'a> {
         self.edits = edits;
     }
 
+    /// Records that the value that was just [set](Self::set) depended on a condition. If it is small and gets an expiry,
+    /// it may be a lock, and every owner evicts it last.
+    pub(crate) fn mark_conditional(&mut self) {
+        if let Some(entry) =
+            self.state.as_mut().filter(|entry| entry.payload_bytes() <= STATE_VALUE_BYTES_LIMIT)
+        {
+            entry.mark_conditional();
+        }
+    }
+
     /// Attaches tags to the value that was just [set](Self::set).
     pub(crate) fn tag(&mut self, tags: Tags) {
         let Some(entry) = self.state.take_if(|_| !tags.is_empty()) else { return };
@@ -209,7 +219,7 @@ impl<'a> Writer<'a> {
         *self.state = Some(entry);
     }
 
-    /// Modifies the value with `change`, keeping its expiry and tags. A missing value starts empty. `adding`
+    /// Modifies the value with `change`, keeping its expiry and marks. A missing value starts empty. `adding`
     /// is the maximum growth in bytes. Spare capacity is reserved, so a growing value is copied only
     /// occasionally. Peers may receive only the `written` ranges; see [`ValueEdits::with_write`].
     pub(crate) fn change_value(
@@ -237,11 +247,15 @@ impl<'a> Writer<'a> {
         change(&mut value);
         let edits = self.edits.take().and_then(|edits| edits.with_write(base?, &value, written));
         let tags = self.state.as_ref().map(Entry::tags).filter(|_| is_shown).cloned();
+        let is_conditional = is_shown && self.state.as_ref().is_some_and(Entry::is_conditional);
         // With compression, each append would take time proportional to the whole value.
         self.rules.compresses = false;
         self.set(value.freeze(), SetExpiry::Keep);
         self.edits = edits;
         self.mark_as_edit();
+        if is_conditional {
+            self.mark_conditional();
+        }
         self.tag(tags.unwrap_or_default());
     }
 

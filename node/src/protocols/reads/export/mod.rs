@@ -152,12 +152,14 @@ pub(super) async fn entries_at(
 impl Serve<ExportRequest> for ReadService {
     async fn serve(
         self: &Arc<Self>,
-        _: &PeerInfo,
+        from: &PeerInfo,
         request: ExportRequest,
     ) -> Result<ExportReply, RequestRefused> {
         if request.slots.last().is_some_and(|slot| usize::from(*slot) >= SLOTS) {
             return Err(malformed("the request names slots that do not exist"));
         }
-        Ok(answer(&self.replica, &request).await)
+        let mut reply = answer(&self.replica, &request).await;
+        self.peers.unmark_reply(from, reply.copies.iter_mut().filter_map(|copy| copy.entry.as_mut()));
+        Ok(reply)
     }
 }

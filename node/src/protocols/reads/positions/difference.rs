@@ -71,11 +71,12 @@ impl ReadService {
     }
 
     /// Builds the reply to a request. The caller must wait for the units of which it may show a part.
-    pub(crate) fn difference(&self, request: DifferenceRequest) -> PeerCopy<Difference> {
+    pub(crate) fn difference(&self, from: &PeerInfo, request: DifferenceRequest) -> PeerCopy<Difference> {
         self.replica.follow(request.clock, Stamp::ZERO);
         let clock = self.replica.clock.send_time();
         let positions = self.positions_of(&request.key);
-        let entry = snapshot(&self.replica, &request.key);
+        let mut entry = snapshot(&self.replica, &request.key);
+        self.peers.unmark_reply(from, &mut entry);
         let state = worker::occupy(|| entry?.difference(request.sketch, ELEMENTS_BYTES_LIMIT));
         PeerCopy { clock, positions, state }
     }
@@ -89,7 +90,7 @@ impl Serve<DifferenceRequest> for ReadService {
     ) -> Result<PeerCopy<Difference>, RequestRefused> {
         self.invalidation.send_before_reply(from).await?;
         let key = request.key.clone();
-        let reply = self.difference(request);
+        let reply = self.difference(from, request);
         await_units(&self.replica, &[&key[..]], from).await.map_err(unavailable)?;
         Ok(reply)
     }

@@ -15,6 +15,7 @@ mod promise_tests;
 pub(crate) mod testing;
 #[cfg(test)]
 mod unit_tests;
+mod version_6;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
@@ -213,6 +214,7 @@ impl SendLoop<'_> {
         let mut tombstones = is_renewable.then(keep_tombstones);
         let has_omitted = is_large && self.offer(&mut batch).await?;
 
+        version_6::unmark_for(self.peer.protocol_version(), &mut batch)?;
         let contexts = self.trace(&batch)?;
         let after = self.logs_shown_by(&batch);
         let id = BatchId { link: self.answers.link, end: batch.header.end, read: batch.header.clock };

@@ -22,7 +22,7 @@ use crate::base::worker;
 use crate::cluster::slot::SLOTS;
 use crate::cluster::slot_set::SlotSet;
 use crate::protocols::forwarding::{INLINE_BYTES_LIMIT, Payload};
-use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_6, unavailable};
+use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_6, unavailable, version_6};
 use crate::replica::Rollback;
 use crate::replica::store::{
     Copies, Found, Store, VersionItem, WriteOrigins as _, compare_versions, version_page,
@@ -116,7 +116,7 @@ fn compare_page(
 }
 
 /// Encodes the entries at the first few positions. Also returns the number of those positions.
-fn encode_entries(store: &Store, positions: &[Position]) -> Result<(usize, Bytes), PeerError> {
+fn encode_entries(store: &Store, peer: &Peer, positions: &[Position]) -> Result<(usize, Bytes), PeerError> {
     let mut encoded: Vec<Bytes> = Vec::new();
     let mut bytes = 0;
     let mut count = 0;
@@ -125,9 +125,10 @@ fn encode_entries(store: &Store, positions: &[Position]) -> Result<(usize, Bytes
             break;
         }
         count += 1;
-        let Found::Entries(entries) = store.entries_at(*at, usize::MAX, 0, &mut Copies::default()) else {
+        let Found::Entries(mut entries) = store.entries_at(*at, usize::MAX, 0, &mut Copies::default()) else {
             continue;
         };
+        version_6::unmark_for(peer, entries.iter_mut().map(|(_, entry)| entry));
         for pair in &entries {
             let one = codec::encode(pair).or_else(|_| codec::encode_large(pair))?;
             bytes += one.len();
@@ -334,8 +335,9 @@ impl Serve<ReignEntries> for RoutingService {
         from: &PeerInfo,
         request: ReignEntries,
     ) -> Result<(usize, Payload), RequestRefused> {
-        self.peers.sender(from).map_err(unavailable)?;
-        let encoded = self.read_in_reign(request.reign, |store| encode_entries(store, &request.positions))?;
+        let peer = self.peers.sender(from).map_err(unavailable)?;
+        let encoded =
+            self.read_in_reign(request.reign, |store| encode_entries(store, &peer, &request.positions))?;
         let (count, bytes) = encoded.map_err(unavailable)?;
         let mut room = INLINE_BYTES_LIMIT;
         Ok((count, self.forwarding.pack_replies(bytes, &mut room)))

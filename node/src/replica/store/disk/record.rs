@@ -34,3 +34,19 @@ impl DiskRecord {
             .then(|| codec::decode(encoded).ok())?
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rumour_crdt::{ActorId, Minter};
+
+    use super::*;
+
+    #[test]
+    fn lock_returns_from_disk_with_its_mark() {
+        let mut entry =
+            Entry::value("token".into(), Some(9_000), Minter::new(ActorId::new(1)).mint(1, None), None);
+        entry.mark_conditional();
+        let record = DiskRecord { key: "lock".into(), entry, outlived: Stamp::ZERO };
+        assert_eq!(DiskRecord::decode(&record.encode(1).unwrap(), 1), Some(record));
+    }
+}

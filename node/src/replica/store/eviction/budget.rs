@@ -12,6 +12,7 @@ use super::memory::MemoryLimit;
 use super::moves::Moves;
 use super::newcomers::NewcomerCounts;
 use super::shares::ShareTable;
+use super::state::Victims;
 use crate::replica::store::disk::DiskTier;
 use crate::replica::store::garbage::GarbageQueue;
 use crate::replica::store::layout::counts::ShardCounts;
@@ -58,6 +59,9 @@ pub(in crate::replica::store) struct Memory {
     pub(in crate::replica::store) kept: AtomicUsize,
     /// Number of keys with a value.
     pub(in crate::replica::store) live: AtomicUsize,
+    /// Number of those keys that are [state](super::state), and their bytes.
+    state: AtomicUsize,
+    state_bytes: AtomicUsize,
     /// Whether `live` has ever included a key outside database 0.
     has_other_databases: AtomicBool,
     pub(in crate::replica::store) newcomers: Arc<NewcomerCounts>,
@@ -111,12 +115,15 @@ pub(in crate::replica::store) struct Summands {
     on_disk: usize,
     version_bytes: usize,
     live: usize,
+    state: usize,
+    state_bytes: usize,
 }
 
 impl Summands {
     pub(in crate::replica::store) fn of(counts: &ShardCounts) -> Self {
-        let ShardCounts { bytes, dead_bytes, dead, on_disk, version_bytes, live, .. } = *counts;
-        Self { bytes, dead_bytes, dead, on_disk, version_bytes, live }
+        let ShardCounts { bytes, dead_bytes, dead, on_disk, version_bytes, live, state, state_bytes, .. } =
+            *counts;
+        Self { bytes, dead_bytes, dead, on_disk, version_bytes, live, state, state_bytes }
     }
 }
 
@@ -142,8 +149,16 @@ impl Memory {
         self.grew(before.bytes, after.bytes);
         follow(&self.dead_bytes, before.dead_bytes, after.dead_bytes);
         follow(&self.dead, before.dead, after.dead);
-        // Most stores have neither a disk index nor other databases, and pay for one test.
-        if (before.version_bytes | after.version_bytes | after.in_other_databases) != 0 {
+        // Most shards have no disk index, other databases or state, and pay for one test.
+        if (before.version_bytes
+            | after.version_bytes
+            | after.in_other_databases
+            | before.state
+            | after.state)
+            != 0
+        {
+            follow(&self.state, before.state, after.state);
+            follow(&self.state_bytes, before.state_bytes, after.state_bytes);
             follow(&self.on_disk, before.on_disk, after.on_disk);
             follow(&self.version_bytes, before.version_bytes, after.version_bytes);
             if after.in_other_databases > 0 && !self.has_other_databases.load(Relaxed) {
@@ -202,9 +217,39 @@ impl Memory {
         self.used.load(Relaxed)
     }
 
-    /// Returns the memory of the keys that have a value.
-    pub(super) fn live_bytes(&self) -> usize {
-        self.used().saturating_sub(self.dead_bytes() + self.version_bytes.load(Relaxed))
+    pub(super) fn state_bytes(&self) -> usize {
+        self.state_bytes.load(Relaxed)
+    }
+
+    /// Returns the keys that may be evicted while state takes `state_bytes`.
+    pub(super) fn victims_at(&self, state_bytes: usize) -> Victims {
+        if self.limit.policy.evicts_any() {
+            Victims::under(self.bytes_limit(), state_bytes)
+        } else {
+            Victims::All
+        }
+    }
+
+    /// Returns the keys that may be evicted now.
+    pub(super) fn victims(&self) -> Victims {
+        self.victims_at(self.state_bytes())
+    }
+
+    /// Returns the memory of the state that is not among the `victims`.
+    pub(super) fn kept_bytes(&self, victims: Victims) -> usize {
+        if victims == Victims::All { 0 } else { self.state_bytes() }
+    }
+
+    /// Returns the number of the `victims`.
+    pub(super) fn count_of(&self, victims: Victims) -> usize {
+        let kept = if victims == Victims::All { 0 } else { self.state.load(Relaxed) };
+        self.live.load(Relaxed).saturating_sub(kept)
+    }
+
+    /// Returns the memory of the `victims`.
+    pub(super) fn bytes_of(&self, victims: Victims) -> usize {
+        self.used()
+            .saturating_sub(self.dead_bytes() + self.version_bytes.load(Relaxed) + self.kept_bytes(victims))
     }
 
     pub(in crate::replica::store) fn exceeded(&self) -> bool {

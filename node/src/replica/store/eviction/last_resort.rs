@@ -1,5 +1,8 @@
 //! The exhaustive search for a key to evict when sampling has found none.
 
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::state::Victims;
 use super::{DEAD_SHARE, Evictor, Room};
 use crate::base::database::{JOURNAL, database_of};
 use crate::replica::store::eviction::shares::weight;
@@ -15,14 +18,15 @@ pub(super) enum Search {
 }
 
 impl Evictor<'_> {
-    /// Searches every shard, starting at `first`. Sampling skips pinned keys, journal entries and new keys
+    /// Searches every shard for one of the `victims`. Sampling skips pinned keys, journal entries and new keys
     /// on probation, so it can miss the few other keys. It also misses shards when other threads move the
     /// shared cursor past them.
     ///
     /// If no key is found, whether the store is full is decided from each shard's size at the time when it
     /// was searched. The store's total would also count data that other threads have written since and are
     /// about to evict.
-    pub(super) fn search_evictable(&self, first: usize) -> Search {
+    pub(super) fn search_evictable(&self, victims: Victims) -> Search {
+        let first = self.memory.hand.load(Relaxed) % SHARDS;
         let policy = self.memory.limit.policy;
         let limit = self.memory.bytes_limit();
         let mut bytes = 0;
@@ -32,12 +36,12 @@ impl Evictor<'_> {
             let shard = self.store.lock_shard_for_read(index);
             bytes += shard.counts().bytes;
             dead_bytes += shard.counts().dead_bytes;
-            if !shard.counts().has_evictable_keys(policy) {
+            if !shard.counts().has_evictable_keys(policy, victims) {
                 continue;
             }
             for (slot, records) in shard.occupied() {
                 let mut pinned_keys = 0;
-                let live = records.records().filter(|record| record.is_live());
+                let live = records.records().filter(|record| victims.include(record));
                 for record in live.filter(|record| policy.evicts_any() || record.ends_at_ms().is_some()) {
                     let key = record.key();
                     let hash = self.store.digest_key.key_hash(record.key());

@@ -14,6 +14,7 @@ pub(super) mod newcomers;
 pub(super) mod probation;
 mod repeated_writes;
 pub(super) mod shares;
+pub(super) mod state;
 mod victims;
 
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
 
 use self::budget::{Hooks, Memory};
 use self::memory::EvictionPolicy;
+use self::state::Victims;
 use super::coherence::horizon::LossCause;
 use super::disk_index::OnDisk;
 use super::layout::record::{Held, Record};
@@ -224,7 +226,10 @@ impl Evictor<'_> {
     fn free_some(&self) -> Option<Room> {
         let limit = self.memory.bytes_limit();
         let has_excess_dead = self.store.evicts_any() && self.memory.dead_bytes() > limit / DEAD_SHARE;
-        if self.drop_versions_beyond(limit) || has_excess_dead && self.store.collector().evict_dead() {
+        let victims = self.memory.victims();
+        // The disk index and the state together must leave room for cached values.
+        let unreserved = limit.saturating_sub(self.memory.kept_bytes(victims));
+        if self.drop_versions_beyond(unreserved) || has_excess_dead && self.store.collector().evict_dead() {
             return None;
         }
         // Another thread may have removed the dead records while this one was looking for them.
@@ -239,9 +244,9 @@ impl Evictor<'_> {
         {
             return Some(Room::Soon);
         }
-        match self.search_evictable(self.memory.hand.load(Relaxed) % SHARDS) {
+        match self.search_evictable(victims) {
             Search::Found(candidate, unacknowledged) => {
-                self.evict(candidate, unacknowledged);
+                self.evict(candidate, victims, unacknowledged);
                 None
             }
             Search::Exhausted(Room::Free) => Some(Room::Free),
@@ -251,10 +256,22 @@ impl Evictor<'_> {
                 // A key on disk is lost without its index entry, which is too high a price for a temporary
                 // excess.
                 let has_freed = self.store.evicts_any() && self.store.collector().evict_dead()
-                    || room == Room::Full && self.drop_versions(|_| true);
+                    || room == Room::Full && (self.drop_versions(|_| true) || self.evict_kept(victims));
                 (!has_freed).then_some(room)
             }
         }
+    }
+
+    /// Evicts a key that is not among the `victims`, because nothing else is left. Returns whether there was one.
+    fn evict_kept(&self, victims: Victims) -> bool {
+        if victims == Victims::All {
+            return false;
+        }
+        let Search::Found(candidate, unacknowledged) = self.search_evictable(Victims::All) else {
+            return false;
+        };
+        self.evict(candidate, Victims::All, unacknowledged);
+        true
     }
 
     /// Trims the disk index if it takes more than its share of this limit.
@@ -301,16 +318,27 @@ impl Evictor<'_> {
         !is_relayed && (self.memory.is_changing(shard) || self.memory.hooks.get().is_some_and(is_in_transit))
     }
 
-    pub(super) fn evict(&self, candidate: Candidate, unacknowledged: bool) {
-        self.evict_from(&mut self.store.lock(candidate.slot / SLOTS_PER_SHARD), candidate, unacknowledged);
+    pub(super) fn evict(&self, candidate: Candidate, victims: Victims, unacknowledged: bool) {
+        self.evict_from(
+            &mut self.store.lock(candidate.slot / SLOTS_PER_SHARD),
+            candidate,
+            victims,
+            unacknowledged,
+        );
     }
 
     /// Returns whether the candidate was evicted.
-    fn evict_from(&self, shard: &mut Shard, candidate: Candidate, unacknowledged: bool) -> bool {
+    fn evict_from(
+        &self,
+        shard: &mut Shard,
+        candidate: Candidate,
+        victims: Victims,
+        unacknowledged: bool,
+    ) -> bool {
         let Candidate { slot, hash, .. } = candidate;
         // The record may have been changed or pinned since it was sampled.
         let may_go = |record: &Record, actors: &Actors| {
-            record.is_live()
+            victims.include(record)
                 && !self.is_unevictable(record.key(), hash)
                 && (unacknowledged || !self.is_spared(slot, record, actors))
         };
@@ -324,5 +352,7 @@ impl Evictor<'_> {
 mod flood_tests;
 #[cfg(test)]
 mod hit_ratio_tests;
+#[cfg(test)]
+mod state_tests;
 #[cfg(test)]
 mod tests;

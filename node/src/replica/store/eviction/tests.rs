@@ -7,6 +7,7 @@ use bytes::Bytes;
 use rumour_crdt::{ActorId, Entry, Hlc, Minter};
 
 use super::INDEX_ENTRY_BYTES;
+use super::hints::HintedReads;
 use crate::base::trials::{effort, first_or_all};
 use crate::replica::store::disk::{DiskSettings, DiskStorage};
 use crate::replica::store::disk_index::OnDisk;
@@ -94,7 +95,7 @@ fn release_only_one_off_keys_do_not_evict_frequently_used_keys() {
 fn keys_read_at_another_owner_are_not_evicted() {
     for policy in first_or_all([EvictionPolicy::AllKeysLfu, EvictionPolicy::AllKeysLru]) {
         let [reader, replica] = [(); 2].map(|()| limited(policy, 400_000).0);
-        reader.access_hints().collect_hints(true);
+        reader.hints.set_reads(HintedReads::News);
         let mut minter = Minter::new(ActorId::new(1));
         let hot = || (0..100).map(|n| format!("hot{n}").into_bytes());
         for key in hot().chain((0..5_000 * effort()).map(|n| format!("cold{n}").into_bytes())) {
@@ -113,7 +114,7 @@ fn keys_read_at_another_owner_are_not_evicted() {
 fn local_uses_protect_keys_and_send_no_hints() {
     for policy in first_or_all([EvictionPolicy::AllKeysLfu, EvictionPolicy::AllKeysLru]) {
         let (store, mut minter) = limited(policy, 400_000);
-        store.access_hints().collect_hints(true);
+        store.hints.set_reads(HintedReads::News);
         let hot = || (0..100).map(|n| format!("hot{n}").into_bytes());
         for key in hot().chain((0..5_000).map(|n| format!("cold{n}").into_bytes())) {
             put(&store, &mut minter, &key);

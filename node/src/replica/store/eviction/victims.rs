@@ -14,7 +14,9 @@ use smallvec::SmallVec;
 
 use super::Evictor;
 use super::memory::EvictionPolicy;
+use super::state::Victims;
 use crate::replica::store::layout::actors::Actors;
+use crate::replica::store::layout::counts::ShardCounts;
 use crate::replica::store::layout::prefetch::prefetch_ghost;
 use crate::replica::store::layout::record::Record;
 use crate::replica::store::layout::shard::{Candidate, SeeRecord, Shard};
@@ -54,6 +56,8 @@ struct Quota {
     victims_limit: usize,
     bytes_left: usize,
     victims: usize,
+    /// The store's total of state. The shared total follows only once a shard is unlocked.
+    state_bytes: usize,
 }
 
 type Candidates = SmallVec<Candidate, BATCH_VICTIMS>;
@@ -99,17 +103,20 @@ impl Evictor<'_> {
         if self.memory.limit.policy == EvictionPolicy::NoEviction {
             return false;
         }
-        let live = self.memory.live.load(Relaxed);
+        let state_bytes = self.memory.state_bytes();
+        let victims = self.memory.victims_at(state_bytes);
+        let live = self.memory.count_of(victims);
         let bytes_limit = self.memory.bytes_limit();
         let mut quota = Quota {
             victims_limit: if live >= BATCH_VICTIMS * BATCH_SHARE { BATCH_VICTIMS } else { 1 },
             bytes_left: self.memory.used().saturating_sub(bytes_limit) + bytes_limit / BATCH_SHARE,
             victims: 0,
+            state_bytes,
         };
         self.memory.newcomers.probation.set_entries(live);
-        let has_evicted = self.evict_excess_newcomers(&mut quota)
-            || quota.victims_limit > 1 && self.evict_batch(&mut quota)
-            || self.evict_one()
+        let has_evicted = self.evict_excess_newcomers(victims, &mut quota)
+            || quota.victims_limit > 1 && self.evict_batch(victims, &mut quota)
+            || self.evict_one(victims)
             || self.evict_newcomers(0, &mut Quota { victims_limit: 1, ..quota });
         if has_evicted {
             self.memory.note_overshoot();
@@ -125,9 +132,11 @@ impl Evictor<'_> {
         is_forced: bool,
         quota: &mut Quota,
     ) -> bool {
-        let before = shard.counts().bytes;
-        let is_evicted = self.evict_from(shard, candidate, is_forced);
-        quota.bytes_left = quota.bytes_left.saturating_sub(before.saturating_sub(shard.counts().bytes));
+        let ShardCounts { bytes, state_bytes, .. } = *shard.counts();
+        let is_evicted =
+            self.evict_from(shard, candidate, self.memory.victims_at(quota.state_bytes), is_forced);
+        quota.bytes_left = quota.bytes_left.saturating_sub(bytes.saturating_sub(shard.counts().bytes));
+        quota.state_bytes = quota.state_bytes.saturating_sub(state_bytes - shard.counts().state_bytes);
         is_evicted
     }
 
@@ -135,11 +144,11 @@ impl Evictor<'_> {
     ///
     /// The oldest part of the queue may hold only used and deleted keys. Samples skip newcomers, so giving up then
     /// could leave the used keys as the only candidates.
-    fn evict_excess_newcomers(&self, quota: &mut Quota) -> bool {
+    fn evict_excess_newcomers(&self, victims: Victims, quota: &mut Quota) -> bool {
         let mut before = usize::MAX;
         loop {
             let newcomers = self.memory.newcomers.present.load(Relaxed);
-            if newcomers >= before || !self.memory.newcomers.exceed_share_of(self.memory.live_bytes()) {
+            if newcomers >= before || !self.memory.newcomers.exceed_share_of(self.memory.bytes_of(victims)) {
                 return false;
             }
             // Each shard has its own queue, so only the oldest quarter of all newcomers may go.
@@ -152,7 +161,7 @@ impl Evictor<'_> {
     }
 
     /// Evicts newcomers of one shard that were not used since they arrived and have at least `later` newer arrivals,
-    /// unless some peer may lack them. Returns whether there were any, in which case they are no longer newcomers.
+    /// unless they are kept state or a peer may lack them. Returns whether there were any, in which case they are no longer newcomers.
     fn evict_newcomers(&self, later: u32, quota: &mut Quota) -> bool {
         if self.memory.newcomers.present.load(Relaxed) == 0 {
             return false;
@@ -182,10 +191,10 @@ impl Evictor<'_> {
 
     /// Evicts the lowest ranks of one large sample. Keys that must be spared go only if the sample has no others, because
     /// the memory limit takes priority. Returns whether it evicted any.
-    fn evict_batch(&self, quota: &mut Quota) -> bool {
+    fn evict_batch(&self, victims: Victims, quota: &mut Quota) -> bool {
         let mut unspared = Batch::default();
         let mut spared = Batch::default();
-        let looked = self.visit_sample(BATCH, BATCH_VICTIMS, &mut |rank, slot, record, actors| {
+        let looked = self.visit_sample(BATCH, victims, BATCH_VICTIMS, &mut |rank, slot, record, actors| {
             if unspared.has_room_for(rank) {
                 let candidate = Candidate { rank, slot, hash: self.store.digest_key.key_hash(record.key()) };
                 let batch = if self.is_spared(slot, record, actors) { &mut spared } else { &mut unspared };
@@ -219,19 +228,19 @@ impl Evictor<'_> {
 
     /// Evicts the best candidate of a small sample. Returns whether there was one: if another thread evicted it
     /// first, memory was freed all the same.
-    fn evict_one(&self) -> bool {
+    fn evict_one(&self, victims: Victims) -> bool {
         let mut spared = None;
         for attempt in 0..SAMPLES_LIMIT {
             // The records age once for each victim.
-            let sample = self.sample(usize::from(attempt == 0));
+            let sample = self.sample(victims, usize::from(attempt == 0));
             if let Some(best) = sample.best {
-                self.evict(best, false);
+                self.evict(best, victims, false);
                 return true;
             }
             spared = [spared, sample.spared].into_iter().flatten().min();
         }
         // Every cold candidate has changes that some peer lacks, but the memory limit takes priority.
-        spared.inspect(|candidate| self.evict(*candidate, true)).is_some()
+        spared.inspect(|candidate| self.evict(*candidate, victims, true)).is_some()
     }
 
     /// Returns whether a record is evicted last, because that would probably cause a debt.
@@ -240,10 +249,10 @@ impl Evictor<'_> {
             || self.store.move_protection().is_protected(record, actors)
     }
 
-    fn sample(&self, unused_wanted: usize) -> Sample {
+    fn sample(&self, victims: Victims, unused_wanted: usize) -> Sample {
         let mut sample = Sample::default();
         let mut in_transit = Candidates::new();
-        self.visit_sample(SINGLE, unused_wanted, &mut |rank, slot, record, actors| {
+        self.visit_sample(SINGLE, victims, unused_wanted, &mut |rank, slot, record, actors| {
             let beats = |other: Option<Candidate>| other.is_none_or(|other| rank < other.rank);
             if !beats(sample.best) {
                 return ControlFlow::Continue(());
@@ -274,17 +283,23 @@ impl Evictor<'_> {
     }
 
     /// Passes the records of the next sample to `see`, and returns their number. See [`Shard::look`].
-    fn visit_sample(&self, sampling: Sampling, mut unused_wanted: usize, see: &mut SeeRecord<'_>) -> usize {
+    fn visit_sample(
+        &self,
+        sampling: Sampling,
+        victims: Victims,
+        mut unused_wanted: usize,
+        see: &mut SeeRecord<'_>,
+    ) -> usize {
         let mut looked = 0;
         for _ in 0..SHARDS {
             let index = self.memory.hand.fetch_add(1, Relaxed) % SHARDS;
             let mut shard = self.store.lock_shard_for_read(index);
-            let evictable = shard.counts().evictable(self.memory.limit.policy);
+            let evictable = shard.counts().evictable(self.memory.limit.policy, victims);
             if evictable == 0 {
                 continue;
             }
-            let looks = self.shard_sample_size(sampling, evictable).min(sampling.records - looked);
-            let seen = shard.look(looks, &mut unused_wanted, &mut |rank, slot, record, actors| {
+            let looks = self.shard_sample_size(sampling, victims, evictable).min(sampling.records - looked);
+            let seen = shard.look(looks, victims, &mut unused_wanted, &mut |rank, slot, record, actors| {
                 see(rank, index * SLOTS_PER_SHARD + slot, record, actors)
             });
             match seen {
@@ -301,9 +316,9 @@ impl Evictor<'_> {
     /// Returns how many records to sample from a shard with `evictable` candidates. Use counts decay when
     /// sampled, so all records must be sampled equally often. A batch spans shards under every policy, or each shard
     /// would lose as many keys whatever their ranks.
-    fn shard_sample_size(&self, sampling: Sampling, evictable: usize) -> usize {
+    fn shard_sample_size(&self, sampling: Sampling, victims: Victims, evictable: usize) -> usize {
         if self.memory.limit.policy == EvictionPolicy::AllKeysLfu || sampling == BATCH {
-            (evictable * SHARDS * sampling.per_shard).div_ceil(self.memory.live.load(Relaxed).max(1))
+            (evictable * SHARDS * sampling.per_shard).div_ceil(self.memory.count_of(victims).max(1))
         } else {
             sampling.records
         }

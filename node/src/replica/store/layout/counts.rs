@@ -3,6 +3,7 @@
 use super::record::{Footprint, Record};
 use crate::base::database::DATABASES;
 use crate::replica::store::eviction::memory::EvictionPolicy;
+use crate::replica::store::eviction::state::Victims;
 
 /// Counts of the live keys in one database other than 0.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -38,6 +39,10 @@ pub(in crate::replica::store) struct ShardCounts {
     pub(in crate::replica::store) version_bytes: usize,
     /// Number of live records outside database 0.
     pub(in crate::replica::store) in_other_databases: usize,
+    /// Number of live records that are [state](Record::is_state).
+    pub(in crate::replica::store) state: usize,
+    /// Bytes of those records and of their places in the tables.
+    pub(in crate::replica::store) state_bytes: usize,
     /// Counts for databases 1 to 15 and for the journal. They come last, because few commands use them.
     pub(in crate::replica::store) databases: [DatabaseCounts; DATABASES as usize],
 }
@@ -48,9 +53,15 @@ impl ShardCounts {
         self.expiring + self.expiring_elements > 0
     }
 
+    /// Returns the number of live records that are not state.
+    pub(super) fn cached_values(&self) -> usize {
+        self.live - self.state
+    }
+
     /// Returns the number of records that the policy may evict.
-    pub(in crate::replica::store) fn evictable(&self, policy: EvictionPolicy) -> usize {
+    pub(in crate::replica::store) fn evictable(&self, policy: EvictionPolicy, victims: Victims) -> usize {
         match policy {
+            _ if victims == Victims::CachedValues => self.cached_values(),
             EvictionPolicy::NoEviction => 0,
             EvictionPolicy::AllKeysLru | EvictionPolicy::AllKeysLfu => self.live,
             EvictionPolicy::VolatileTtl => self.expiring,
@@ -58,10 +69,14 @@ impl ShardCounts {
     }
 
     /// Whether the policy may evict any record outside the journal.
-    pub(in crate::replica::store) fn has_evictable_keys(&self, policy: EvictionPolicy) -> bool {
+    pub(in crate::replica::store) fn has_evictable_keys(
+        &self,
+        policy: EvictionPolicy,
+        victims: Victims,
+    ) -> bool {
         let journal = self.databases.last().copied().unwrap_or_default();
         let in_journal = if policy.evicts_any() { journal.keys } else { journal.expiring };
-        self.evictable(policy) > in_journal as usize
+        self.evictable(policy, victims) > in_journal as usize
     }
 
     pub(in crate::replica::store) fn add(&mut self, record: &Record) {
@@ -78,6 +93,10 @@ impl ShardCounts {
             database.keys += 1;
             database.expiring += u32::from(expires);
             self.in_other_databases += 1;
+        }
+        if record.is_state {
+            self.state += 1;
+            self.state_bytes += size_of::<Record>() + record.bytes;
         }
         self.dead += usize::from(!record.is_live);
         self.dead_bytes += if record.is_live { 0 } else { record.bytes };
@@ -113,6 +132,10 @@ impl ShardCounts {
             database.keys -= 1;
             database.expiring -= u32::from(expires);
             self.in_other_databases -= 1;
+        }
+        if record.is_state {
+            self.state -= 1;
+            self.state_bytes -= size_of::<Record>() + record.bytes;
         }
         self.dead -= usize::from(!record.is_live);
         self.dead_bytes -= if record.is_live { 0 } else { record.bytes };

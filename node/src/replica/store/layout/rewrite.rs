@@ -42,6 +42,9 @@ impl Shard {
         if after != before {
             self.counts.take_footprint(before);
             self.counts.add_footprint(after);
+            if after.is_cached_value() && !before.is_cached_value() {
+                self.with_cached_values |= 1 << index;
+            }
             let shares = &mut self.usage.shares;
             self.counts.bytes -= shares.bytes();
             shares.reweigh(index, hash, key, weight_before, shares.weight(record));

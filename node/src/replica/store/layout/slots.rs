@@ -20,6 +20,7 @@ use super::table_place::TablePlace;
 use crate::replica::store::coherence::last_writes::LastWrites;
 use crate::replica::store::disk_index::{DiskIndex, OnDisk};
 use crate::replica::store::eviction::access::Usage;
+use crate::replica::store::eviction::shares::Weight;
 use crate::replica::store::removal::tombstone_queue::TombstoneQueue;
 use crate::replica::store::tag_index::{ShardTags, listed};
 
@@ -48,6 +49,9 @@ pub(in crate::replica::store) struct SlotMut<'a> {
     pub(in crate::replica::store) slot: &'a mut Slot,
     pub(in crate::replica::store) index: usize,
     pub(in crate::replica::store) occupied: &'a mut u64,
+    pub(in crate::replica::store) with_cached_values: &'a mut u64,
+    /// The number of the shard's cached values when the slot was opened.
+    pub(in crate::replica::store) cached_values: usize,
     pub(in crate::replica::store) table_place: &'a TablePlace,
     pub(in crate::replica::store) orders: &'a mut SlotOrders,
     pub(in crate::replica::store) tombstone_queue: &'a mut TombstoneQueue,
@@ -88,7 +92,7 @@ impl SlotMut<'_> {
         let mut reported_fields = u32::MAX;
         let mut tags_before = Vec::new();
         let mut spare = None;
-        let mut weight_before = 0;
+        let mut weight_before = Weight::NONE;
         let (state, place, access) = match found {
             TableEntry::Occupied(present) => {
                 let (mut record, place) = present.remove();
@@ -311,6 +315,9 @@ impl Drop for SlotMut<'_> {
         let table_bytes = self.slot.table_bytes() + self.actors.bytes() + queues;
         self.counts.bytes = self.counts.bytes + table_bytes - self.table_bytes;
         let bit = 1 << self.index;
+        if self.counts.cached_values() > self.cached_values {
+            *self.with_cached_values |= bit;
+        }
         if self.slot.is_vacant() {
             *self.occupied &= !bit;
             *self.flush_bound = FlushBound::default();
@@ -332,7 +339,7 @@ struct Open<'a> {
     /// The version before the change, and whether the key was live.
     before: Option<(u64, bool)>,
     /// The key's weight in its namespace's share before the change.
-    weight_before: u64,
+    weight_before: Weight,
     writes: LastWrites,
     reported_fields: u32,
     change: Option<(ActorId, Hlc)>,
@@ -359,7 +366,7 @@ impl Drop for Open<'_> {
         let tags = self.state.as_ref().map_or_default(|entry| listed(entry.tags()));
         self.tags.replace(self.slot, self.hash, &self.tags_before, &tags);
         let (Some(entry), Some(place)) = (self.state.take(), self.place.take()) else {
-            self.usage.shares.reweigh(self.slot, self.hash, self.key, self.weight_before, 0);
+            self.usage.shares.reweigh(self.slot, self.hash, self.key, self.weight_before, Weight::NONE);
             return;
         };
         let version = entry.version();

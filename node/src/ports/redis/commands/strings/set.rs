@@ -42,6 +42,9 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
             && options.comparison.is_none_or(|comparison| comparison.holds(previous.as_deref()));
         if holds {
             key.set(owned(args.at(2)), expiry);
+            if options.condition != Condition::Always || options.comparison.is_some() {
+                key.mark_conditional();
+            }
         }
         Ok::<_, CommandError>((previous, holds))
     };
@@ -116,7 +119,7 @@ pub(crate) fn msetnx(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
     let free = !pairs(args, "msetnx")?.any(|(key, _)| engine.exists(key));
     if free {
         for (key, value) in pairs(args, "msetnx")? {
-            engine.set_borrowed(key, value, None)?;
+            engine.set_checked(key, owned(value), SetExpiry::Clear)?;
         }
     }
     reply.integer(i64::from(free));
@@ -156,9 +159,14 @@ pub(crate) fn msetex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
         keys.clone().all(|at| options.condition.holds(engine.exists(args.at(at))))
     };
     if holds {
-        let options = SetOptions { expiry, condition: Condition::Always };
         for (written, at) in keys.enumerate() {
-            let result = engine.set(args.at(at), owned(args.at(at + 1)), options);
+            let key = args.at(at);
+            let value = owned(args.at(at + 1));
+            let result = if options.condition == Condition::Always {
+                engine.set(key, value, SetOptions { expiry, condition: Condition::Always }).map(drop)
+            } else {
+                engine.set_checked(key, value, expiry)
+            };
             result
                 .map_err(|error| if written > 0 { CommandError::after_write(error) } else { error.into() })?;
         }

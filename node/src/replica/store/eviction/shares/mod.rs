@@ -13,11 +13,12 @@ use smallvec::SmallVec;
 
 use super::access::KeyUse;
 use super::budget::Memory;
+use super::state::Victims;
 use crate::replica::namespace::Namespaces;
 use crate::replica::store::layout::record::Record;
 use crate::replica::store::layout::shard::{Candidate, Shard};
 use crate::replica::store::{SHARDS, SLOTS_PER_SHARD, Store};
-pub(in crate::replica::store) use index::ShareIndex;
+pub(in crate::replica::store) use index::{ShareIndex, Weight};
 use table::Share;
 pub(in crate::replica::store) use table::ShareTable;
 
@@ -134,7 +135,8 @@ impl NamespaceLimits<'_> {
             if share.excess() == 0 {
                 break;
             }
-            let mut sample = self.sample_share(table, share);
+            let victims = share.victims();
+            let mut sample = self.sample_share(table, share, victims);
             sample.retain(|victim| Some(victim.hash) != kept);
             let Some(Victim { is_unacknowledged, rank, slot, hash, .. }) = Victim::choose(&sample, share)
             else {
@@ -142,14 +144,19 @@ impl NamespaceLimits<'_> {
             };
             let mut shard = self.store.lock(slot / SLOTS_PER_SHARD);
             let candidate = Candidate { rank, slot, hash };
-            has_evicted |= self.store.evictor().evict_from(&mut shard, candidate, is_unacknowledged);
+            has_evicted |= self.store.evictor().evict_from(&mut shard, candidate, victims, is_unacknowledged);
         }
         has_evicted
     }
 
     /// Returns the evictable ones among the next keys of a share. Keys are in hash order, so this is a random
     /// sample, and all keys are sampled equally often.
-    fn sample_share(&self, table: &Arc<ShareTable>, share: &Share) -> SmallVec<Victim, SAMPLE_KEYS> {
+    fn sample_share(
+        &self,
+        table: &Arc<ShareTable>,
+        share: &Share,
+        victims: Victims,
+    ) -> SmallVec<Victim, SAMPLE_KEYS> {
         let now_ms = self.memory.hooks.get().map_or(0, |hooks| (hooks.clock)().millis());
         let mut hand = *share.hand.lock();
         let mut sample = SmallVec::new();
@@ -162,7 +169,9 @@ impl NamespaceLimits<'_> {
             let mut keys = SmallVec::<_, SAMPLE_KEYS>::new();
             if shares.belongs_to(Some(table)) {
                 keys.extend(
-                    shares.keys_from(share, usize::from(hand.slot) % SLOTS_PER_SHARD, hand.hash).take(left),
+                    shares
+                        .keys_from(share, victims, usize::from(hand.slot) % SLOTS_PER_SHARD, hand.hash)
+                        .take(left),
                 );
             }
 

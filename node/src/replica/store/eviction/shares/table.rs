@@ -4,9 +4,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use rumour_crdt::reconcile::Position;
 
+use super::index::Weight;
 use crate::base::database::{JOURNAL, database_of};
 use crate::base::lock_order::Mutex;
 use crate::replica::namespace::Rules;
+use crate::replica::store::eviction::state::Victims;
 
 /// The shares under one version of the namespaces' rules.
 pub(in crate::replica::store) struct ShareTable {
@@ -23,6 +25,8 @@ pub(super) struct Share {
     pub(super) number: u32,
     pub(super) limit: u64,
     bytes: AtomicU64,
+    /// The part of `bytes` that is state.
+    state_bytes: AtomicU64,
     /// The hash of the key that grew last.
     pub(super) latest: AtomicU64,
     /// The position at which the next sample starts.
@@ -32,7 +36,20 @@ pub(super) struct Share {
 impl Share {
     fn new(number: u32, limit: u64) -> Self {
         let hand = Mutex::new(Position { slot: 0, hash: 0 });
-        Self { number, limit, bytes: AtomicU64::new(0), latest: AtomicU64::new(0), hand }
+        Self {
+            number,
+            limit,
+            bytes: AtomicU64::new(0),
+            state_bytes: AtomicU64::new(0),
+            latest: AtomicU64::new(0),
+            hand,
+        }
+    }
+
+    /// Returns the keys that may be evicted for this limit.
+    pub(super) fn victims(&self) -> Victims {
+        let size = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
+        Victims::under(size(self.limit), size(self.state_bytes.load(Relaxed)))
     }
 
     pub(super) fn excess(&self) -> u64 {
@@ -63,9 +80,12 @@ impl ShareTable {
     }
 
     /// Records that the weight of the key with this hash has changed.
-    pub(super) fn reweigh(&self, share: &Share, hash: u64, before: u64, after: u64) {
-        share.bytes.fetch_add(after.wrapping_sub(before), Relaxed);
-        if after <= before {
+    pub(super) fn reweigh(&self, share: &Share, hash: u64, before: Weight, after: Weight) {
+        share.bytes.fetch_add(after.bytes.wrapping_sub(before.bytes), Relaxed);
+        if after.state_bytes() != before.state_bytes() {
+            share.state_bytes.fetch_add(after.state_bytes().wrapping_sub(before.state_bytes()), Relaxed);
+        }
+        if after.bytes <= before.bytes {
             return;
         }
 

@@ -3,7 +3,7 @@
 //!
 //! | part | bytes |
 //! | --- | --- |
-//! | flags: kind of body, whether it expires, how many further dots | 1 |
+//! | flags: kind of body, whether it expires, how many further dots, whether its write was conditional | 1 |
 //! | access, for eviction | 2 |
 //! | length of the key, which comes early as it is compared most | varint |
 //! | key | |
@@ -37,6 +37,7 @@ pub(super) const PACKED: u8 = 3;
 const EXPIRES: u8 = 1 << 2;
 const EXTRA_DOTS_SHIFT: u8 = 3;
 const EXTRA_DOTS_LIMIT: usize = 3;
+const CONDITIONAL: u8 = 1 << 5;
 const EXPIRY_BYTES: usize = 6;
 const ACCESS: Range<usize> = 1..3;
 /// Offset of the length-prefixed key.
@@ -76,6 +77,7 @@ impl Compact {
             Body::Tombstone => (TOMBSTONE, &[]),
             Body::Expired => (EXPIRED, &[]),
         };
+        let kind = kind | conditional_flag(entry.is_conditional());
         Self::build(None, |out| {
             let state = RegisterState { kind, value, stamp, seen: entry.seen(), expires_at_ms: expiry.at_ms };
             write_register(out, key, access, state, actors)
@@ -92,7 +94,7 @@ impl Compact {
     ) -> Option<()> {
         let (kind, value) = header.value().map_or((TOMBSTONE, &[][..]), |value| (VALUE, value));
         let state = RegisterState {
-            kind,
+            kind: kind | conditional_flag(header.is_conditional()),
             value,
             stamp: header.stamp(),
             seen: header.seen(),
@@ -190,6 +192,7 @@ impl Compact {
         let value = self.is_live().then_some(parts.value);
         (parts.flags & KIND != EXPIRED).then(|| {
             Header::register(stamp(&parts, actors), &further(&parts, actors), value, parts.expires_at_ms)
+                .conditional(self.is_conditional())
         })
     }
 
@@ -210,7 +213,17 @@ impl Compact {
             TOMBSTONE => Body::Tombstone,
             _ => Body::Expired,
         };
-        Entry::from_parts(stamp(&parts, actors), further(&parts, actors), body, parts.expires_at_ms)
+        let mut entry =
+            Entry::from_parts(stamp(&parts, actors), further(&parts, actors), body, parts.expires_at_ms);
+        if self.is_conditional() {
+            entry.mark_conditional();
+        }
+        entry
+    }
+
+    #[inline(always)]
+    pub(super) fn is_conditional(&self) -> bool {
+        self.0[0] & CONDITIONAL != 0
     }
 
     #[inline(always)]
@@ -291,6 +304,7 @@ impl Compact {
 /// The state of a register that is about to be encoded.
 #[derive(Clone, Copy)]
 struct RegisterState<'a> {
+    /// The kind of body, and the flag of a conditional write.
     kind: u8,
     value: &'a [u8],
     stamp: Stamp,
@@ -320,6 +334,10 @@ fn write_register(
     }
     out.extend_from_slice(value);
     Some(())
+}
+
+fn conditional_flag(is_conditional: bool) -> u8 {
+    if is_conditional { CONDITIONAL } else { 0 }
 }
 
 fn fits_register(value: &[u8], expires_at_ms: Option<u64>) -> bool {

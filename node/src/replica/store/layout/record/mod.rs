@@ -3,6 +3,7 @@
 mod compact;
 mod draft;
 mod packed;
+mod state;
 
 use std::ops::Range;
 
@@ -46,6 +47,7 @@ pub(in crate::replica::store) struct Footprint {
     /// See [`Record::ends_at_ms`].
     pub(super) ends_at_ms: Option<u64>,
     pub(super) is_live: bool,
+    pub(super) is_state: bool,
     pub(super) has_expiring_elements: bool,
     pub(super) database: u8,
 }
@@ -300,6 +302,7 @@ impl Record {
             bytes: self.heap_bytes(),
             ends_at_ms: expires_at_ms.filter(|_| is_live),
             is_live,
+            is_state: self.is_state(),
             has_expiring_elements: self.has_expiring_elements(),
             database: database_of(self.key()),
         }

@@ -52,6 +52,9 @@ pub(in crate::replica::store) struct Shard {
     /// Bitmap of the slots that are not [vacant](Slot::is_vacant). In a small cache most slots are vacant,
     /// and scans skip them.
     occupied: u64,
+    /// Bitmap of the slots that may have a cached value. Samples clear it lazily, and skip the other slots while state
+    /// is kept.
+    pub(super) with_cached_values: u64,
     /// The memory location of each slot's table.
     tables: Arc<[TablePlace]>,
     pub(super) orders: SlotOrders,
@@ -96,6 +99,7 @@ impl Shard {
         Self {
             slots: (0..slots).map(|_| Slot::default()).collect(),
             occupied: 0,
+            with_cached_values: 0,
             tables: (0..slots).map(|_| TablePlace::default()).collect(),
             cell: Cell::default(),
             cut: None,
@@ -192,6 +196,8 @@ impl Shard {
             slot,
             index,
             occupied: &mut self.occupied,
+            with_cached_values: &mut self.with_cached_values,
+            cached_values: self.counts.cached_values(),
             table_place: &self.tables[index],
             orders: &mut self.orders,
             tombstone_queue: &mut self.tombstone_queue,
@@ -215,6 +221,7 @@ impl Shard {
         &mut self,
         Target { slot, hash, key }: Target<'_>,
         now_ms: u64,
+        is_foreign: impl FnOnce() -> bool,
         read: F,
     ) -> Result<Option<R>, F> {
         let records = self.counts.live + self.counts.dead;
@@ -229,7 +236,10 @@ impl Shard {
             return Err(read);
         }
         let access = record.access();
-        let used = self.usage.read(access, slot, hash, records, now_ms);
+        let used = self.usage.used(access, false, records, now_ms);
+        if self.usage.hints.are_wanted() {
+            self.usage.hint_read(slot, hash, access, used, is_foreign());
+        }
         if used != access {
             record.set_access(used);
         }

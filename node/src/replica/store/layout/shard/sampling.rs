@@ -5,11 +5,12 @@ use std::ops::ControlFlow;
 use rumour_crdt::DigestKey;
 use rumour_crdt::reconcile::Position;
 
-use super::{Candidate, ScanPlace, Shard};
+use super::{Candidate, ScanPlace, Shard, Target};
 use crate::replica::store::eviction::access::settled;
 use crate::replica::store::eviction::hints::Hint;
 use crate::replica::store::eviction::newcomers::Newcomer;
 use crate::replica::store::eviction::shares::ShareIndex;
+use crate::replica::store::eviction::state::Victims;
 use crate::replica::store::layout::actors::Actors;
 use crate::replica::store::layout::prefetch::{RUN_BUCKETS, prefetch_run};
 use crate::replica::store::layout::record::Record;
@@ -58,6 +59,7 @@ impl Shard {
     pub(in crate::replica::store) fn look(
         &mut self,
         looks: usize,
+        victims: Victims,
         unused_wanted: &mut usize,
         see: &mut SeeRecord<'_>,
     ) -> ControlFlow<usize, usize> {
@@ -72,7 +74,9 @@ impl Shard {
             if slots_passed == self.slots.len() && bucket >= start.bucket || slots_passed > self.slots.len() {
                 break;
             }
-            if bucket >= self.slots[index].records.num_buckets() {
+            if bucket >= self.slots[index].records.num_buckets()
+                || bucket == 0 && !self.may_have(victims, index)
+            {
                 let next = self.next_occupied(index + 1).unwrap_or(self.slots.len());
                 // Do not skip past the slot where the round ends.
                 let step = (next - index).min(self.slots.len() - slots_passed).max(1);
@@ -88,7 +92,7 @@ impl Shard {
                 if let Some(record) = self.slots[index].records.get_bucket_mut(bucket)
                     && let access = record.access()
                     && let Some(rank) = self.usage.rank(access, || record.ends_at_ms())
-                    && record.is_live()
+                    && victims.include(record)
                 {
                     seen += 1;
                     if *unused_wanted > 0 {
@@ -103,6 +107,32 @@ impl Shard {
             }
         }
         ControlFlow::Continue(seen)
+    }
+
+    /// Returns `false` if a slot has none of the `victims`. A slot that has only state is read once, and then skipped.
+    fn may_have(&mut self, victims: Victims, slot: usize) -> bool {
+        if victims == Victims::All {
+            return true;
+        }
+        let bit = 1 << slot;
+        if self.with_cached_values & bit != 0
+            && !self.slots[slot].records().any(|record| victims.include(record))
+        {
+            self.with_cached_values &= !bit;
+        }
+        self.with_cached_values & bit != 0
+    }
+
+    /// Queues a hint for a key that a write has read without changing it.
+    pub(in crate::replica::store) fn hint_unchanged(
+        &mut self,
+        Target { slot, hash, key }: Target<'_>,
+        is_foreign: bool,
+    ) {
+        if let Some(record) = self.slots[slot].find(hash, key).filter(|record| record.is_live()) {
+            // The write has counted the use already, so the access bits from before it are unknown.
+            self.usage.hint_read(slot, hash, 0, record.access(), is_foreign);
+        }
     }
 
     /// Ages the frequency of a key, as [`look`](Self::look) does.
@@ -151,5 +181,28 @@ impl Shard {
             }
         }
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::engine::testing::engine_within;
+    use crate::engine::{Condition, SetExpiry, SetOptions};
+    use crate::replica::store::SHARDS;
+
+    #[test]
+    fn samples_skip_the_slots_that_have_only_state() {
+        let replica = engine_within(1, 1_000_000, 4_000_000);
+        let engine = replica.engine();
+        let options = SetOptions { condition: Condition::IfAbsent, expiry: SetExpiry::At(9_000_000) };
+        for number in 0..10_000 {
+            assert_eq!(engine.set(format!("lock{number}").as_bytes(), "token".into(), options), Ok(true));
+        }
+        (0..1_000).for_each(|number| engine.set_plain(format!("value{number}"), [b'v'; 50_000]));
+
+        let values = engine.len() - 10_000;
+        let sampled_slots = |index| replica.store.lock_shard_for_read(index).with_cached_values.count_ones();
+        let slots: u32 = (0..SHARDS).map(sampled_slots).sum();
+        assert!((40..70).contains(&values) && slots < 1_000, "{slots} slots for {values} values");
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU16, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use super::ghosts::Ghosts;
-use super::hints::{HINTS_PER_SHARD, Hints};
+use super::hints::{HINTS_PER_SHARD, HintedReads, Hints};
 use super::memory::EvictionPolicy;
 use super::newcomers::Newcomers;
 use super::shares::ShareIndex;
@@ -37,6 +37,8 @@ const TICKS_PER_HINT: u16 = 16;
 const READS_PER_HINT: u64 = 64;
 /// The use count in a hint from a node whose policy counts none.
 const OTHER_USES: u16 = 2;
+/// The use count in a hint that only keeps a key. An owner that lacks the key does not fetch it.
+const ONE_USE: u16 = 1;
 /// Resolution of read times, for policies that record them. The counter wraps after 65,535 units, which is
 /// more than a week.
 const READ_UNIT_MS: u64 = 10_000;
@@ -186,33 +188,46 @@ impl Usage {
         }
     }
 
-    /// Returns a record's access bits after a client's read. Queues a hint if the read tells the other owners
-    /// something new.
-    #[inline(always)]
-    pub(in crate::replica::store) fn read(
+    /// Queues a hint for a client's read, if its key's other owners need one. The read has changed the record's access
+    /// bits from `access` to `used`.
+    pub(in crate::replica::store) fn hint_read(
         &mut self,
-        access: u16,
         slot: usize,
         hash: u64,
-        records: usize,
-        now_ms: u64,
-    ) -> u16 {
-        let used = self.used(access, false, records, now_ms);
-        if self.hints.are_wanted.load(Relaxed) && self.hinted.len() < HINTS_PER_SHARD {
-            let is_news = match self.policy {
-                EvictionPolicy::AllKeysLfu => access & USES < USES,
-                EvictionPolicy::AllKeysLru => used / TICKS_PER_HINT != access / TICKS_PER_HINT,
-                EvictionPolicy::NoEviction | EvictionPolicy::VolatileTtl => used != access,
-            };
-            // Also hint a sample of other reads. A key may age faster on the other owners, because this node
-            // may have free memory or another policy.
-            if is_news || self.chance(READS_PER_HINT) {
-                let uses = if self.policy == EvictionPolicy::AllKeysLfu { used & USES } else { OTHER_USES };
-                self.hinted.push((slot as u8, hash, uses as u8));
-                self.hints.are_waiting.store(true, Relaxed);
-            }
+        access: u16,
+        used: u16,
+        is_foreign: bool,
+    ) {
+        if self.hinted.len() >= HINTS_PER_SHARD {
+            return;
         }
-        used
+        let reads = self.hints.reads();
+        let is_news = match self.policy {
+            EvictionPolicy::AllKeysLfu => access & USES < USES,
+            EvictionPolicy::AllKeysLru => used / TICKS_PER_HINT != access / TICKS_PER_HINT,
+            EvictionPolicy::NoEviction | EvictionPolicy::VolatileTtl => used != access,
+        };
+        let uses = match reads {
+            // A foreign copy lasts for one request, so its access bits say nothing.
+            _ if is_foreign => ONE_USE,
+            HintedReads::None | HintedReads::Foreign => return,
+            // Also hint a sample of other reads, because a key may age faster under another owner's policy.
+            _ if is_news || self.chance(READS_PER_HINT) => {
+                if self.policy == EvictionPolicy::AllKeysLfu {
+                    used & USES
+                } else {
+                    OTHER_USES
+                }
+            }
+            HintedReads::All => ONE_USE,
+            HintedReads::News => return,
+        } as u8;
+        // One busy key must not fill the buffer.
+        match self.hinted.iter_mut().find(|(_, queued, _)| *queued == hash) {
+            Some((.., queued_uses)) => *queued_uses = uses.max(*queued_uses),
+            None => self.hinted.push((slot as u8, hash, uses)),
+        }
+        self.hints.are_waiting.store(true, Relaxed);
     }
 
     /// Returns a record's access bits after another owner has reported a read and its own count of `uses`.
@@ -346,66 +361,4 @@ fn read_ago_ms(access: u16, now_ms: u64) -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn usage(policy: EvictionPolicy) -> Usage {
-        Usage::new(policy, Arc::new(Ticks::new(policy)), Newcomers::new(Arc::default()), Arc::default(), 1)
-    }
-
-    fn idle_ms(usage: &Usage, access: u16, changed_ms: u64, now_ms: u64) -> u64 {
-        match usage.key_use(access, changed_ms, now_ms) {
-            KeyUse::Idle(idle) => u64::try_from(idle.as_millis()).expect("a short time"),
-            other => panic!("{other:?}"),
-        }
-    }
-
-    #[test]
-    fn idle_time_is_exact_after_write_and_bounded_after_read() {
-        for policy in [EvictionPolicy::NoEviction, EvictionPolicy::VolatileTtl] {
-            let mut usage = usage(policy);
-            let start_ms = 1_700_000_000_123;
-            let created = usage.created(0, 0, 100, 1, start_ms);
-            for later_ms in [0, 1, 2_999, 86_400_000, 30 * 86_400_000] {
-                assert_eq!(idle_ms(&usage, created, start_ms, start_ms + later_ms), later_ms);
-            }
-            for read_ms in [0, 5_000, 9_999, 86_400_000, 655_340_000, 655_350_000, 6_000_000_000] {
-                let read = usage.used(created, false, 1, start_ms + read_ms);
-                for later_ms in [0, 1, 9_999, 10_000, 25_000, 86_400_000, 7 * 86_400_000] {
-                    let recorded = idle_ms(&usage, read, start_ms, start_ms + read_ms + later_ms);
-                    assert!(
-                        recorded <= later_ms && recorded + READ_UNIT_MS >= later_ms,
-                        "{recorded} {later_ms}"
-                    );
-                }
-                assert_eq!(usage.used(read, true, 1, start_ms + read_ms), created);
-            }
-        }
-    }
-
-    #[test]
-    fn lru_idle_time_is_measured_in_ticks() {
-        let policy = EvictionPolicy::AllKeysLru;
-        let mut usage = usage(policy);
-        let start_ms = 1_700_000_000_000;
-        let created = usage.created(0, 0, 100, 1, start_ms);
-        assert_eq!(idle_ms(&usage, created, start_ms, start_ms + 60_000), 0, "nothing else was used");
-        let mut latest = created;
-        for second in 1..=100 {
-            // One more use than fit between two ticks.
-            let uses = if second == 1 { 1 } else { 10 * USES_PER_TICK + 1 };
-            for _ in 0..uses {
-                latest = usage.used(latest, false, 10, start_ms + second * 1000);
-            }
-            assert_eq!(u64::from(latest), second);
-        }
-        let now_ms = start_ms + 100_000;
-        assert_eq!(idle_ms(&usage, latest, start_ms, now_ms), 0);
-        assert_eq!(idle_ms(&usage, created, start_ms, now_ms), 98_000, "the next tick came after 2 s");
-        assert_eq!(
-            idle_ms(&usage, created, start_ms + 70_000, now_ms),
-            30_000,
-            "never used before the change"
-        );
-    }
-}
+mod tests;
