@@ -20,14 +20,14 @@ const MARKS: ActorId = ActorId::new(u64::from_be_bytes(*b"\xffshares\xff"));
 /// An actor's sequence number counts its writes to all keys, so the dots of one key have gaps. Only the actor
 /// knows that a gap contains no write to this key, so it closes the gap below each new dot itself
 /// ([`extend`](Self::extend)). A set with a single contributor therefore remains a single run.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct DotSet {
     /// Sorted, non-empty runs that neither overlap nor adjoin.
     runs: SmallVec<Run, 1>,
 }
 
 /// An inclusive range of consecutive writes by one actor.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 struct Run {
     actor: ActorId,
     first: u64,
@@ -134,6 +134,14 @@ impl DotSet {
         if first.max(1) <= last {
             self.insert_run(Run { actor, first: first.max(1), last });
         }
+    }
+
+    /// Returns whether every dot of `other` is in this set.
+    pub(crate) fn includes(&self, other: &Self) -> bool {
+        other.runs.iter().all(|theirs| {
+            let at = self.runs.partition_point(|run| (run.actor, run.last) < (theirs.actor, theirs.last));
+            self.runs.get(at).is_some_and(|run| run.actor == theirs.actor && run.first <= theirs.first)
+        })
     }
 
     /// Returns whether some write is in both sets.

@@ -63,7 +63,8 @@ pub use entry::{
     Body, BrokenInvariant, Conflict, Difference, Draft, ENTRY_DOTS_LIMIT, Entry, EntryRef, Expiry,
     ExpiryPolicy, Header, MalformedEntry, MalformedRecord, Merged, PackedEntry, Parent, RECORD_BYTES_LIMIT,
     Reconstruction, Scratch, Side, Sketch, Splice, SplicedIncrement, SplicedPut, TAGS_LIMIT, Tags,
-    UNCOMPRESSED_BYTES, UNPATCHED_BYTES, UnknownExpiryPolicy, ValueEdits, ValueRef, WriteRecord, Written,
+    UNCOMPRESSED_BYTES, UNPATCHED_BYTES, UnknownExpiryPolicy, ValueEdits, ValueRef, WriteRecord, WriteSet,
+    Written,
 };
 pub use fields::borrowed::{ElementRef, PayloadRef};
 pub use fields::{

@@ -8,6 +8,7 @@
 mod packed;
 pub(crate) mod plain;
 mod spent;
+mod version;
 
 use std::ops::RangeInclusive;
 
@@ -20,6 +21,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::listed::Listed;
 use crate::{ActorId, Dot, Hlc, Lattice, Origin, Stamp};
 pub(crate) use spent::SpentShare;
+pub(crate) use version::ShareVersion;
 
 /// The amount of one increment.
 #[derive(Clone, Copy, Debug, PartialEq)]

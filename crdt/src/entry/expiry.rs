@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Body, ENTRY_DOTS_LIMIT, Entry, NEVER};
-use crate::{DotSet, Stamp, VersionVector};
+use crate::{Dot, DotSet, Stamp, VersionVector};
 
 /// The rule that chooses among expiries set concurrently for one value. An expiry always replaces the
 /// expiries that its writer had seen, regardless of policy.
@@ -207,6 +207,12 @@ impl ExpiryRegister {
             Self::Rivals(rivals) => (rivals.last.stamp, &rivals.others[..]),
         };
         others.iter().map(|(_, end)| end.stamp).chain([last])
+    }
+
+    /// Returns the dots of all expiries that have competed, and of those under other policies that may still win.
+    pub(super) fn rival_dots(&self) -> Option<(&DotSet, impl Iterator<Item = Dot>)> {
+        let Self::Rivals(rivals) = self else { return None };
+        Some((&rivals.seen, rivals.others.iter().map(|(_, end)| end.stamp.dot())))
     }
 
     /// Returns the stamp of the winning expiry.

@@ -25,6 +25,7 @@ mod tags;
 mod tests;
 mod wire;
 mod write_record;
+mod write_set;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -45,6 +46,7 @@ pub use splice::{Splice, SplicedIncrement, SplicedPut};
 pub use tags::{Parent, TAGS_LIMIT, Tags};
 pub use wire::{EntryRef, MalformedEntry, ValueRef};
 pub use write_record::{MalformedRecord, RECORD_BYTES_LIMIT, WriteRecord};
+pub use write_set::WriteSet;
 
 /// Maximum number of writers in an entry's version vector: the current value's writer and the most recent
 /// others.

@@ -41,6 +41,11 @@ impl<P> Put<P> {
     pub fn expires_at_ms(&self) -> Option<u64> {
         self.expiry.as_ref().and_then(|expiry| expiry.at_ms)
     }
+
+    /// Returns the stamp of the latest write that has changed the expiry, if any has.
+    pub(crate) fn expiry_change(&self) -> Option<Stamp> {
+        self.expiry.as_ref().map(|expiry| expiry.stamp).filter(|stamp| *stamp > self.stamp)
+    }
 }
 
 impl<P> Field<P> {

@@ -127,6 +127,11 @@ impl<P: Payload> Fields<P> {
         self.sequence().iter().filter(|element| !self.is_in_table(element.name))
     }
 
+    /// Iterates over the elements that [`plain`](Self::plain) omits, including the invisible ones.
+    pub(crate) fn table_fields(&self) -> impl Iterator<Item = Cow<'_, Field<P>>> {
+        self.fields.members().map(|member| member.field())
+    }
+
     /// Returns the place that a position has or would get, and its element. Returns `None` unless that is plain or
     /// absent.
     fn find_plain(&self, name: &[u8]) -> Option<(Place, Option<Element<'_>>)> {

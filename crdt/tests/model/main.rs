@@ -17,3 +17,4 @@ mod lives;
 mod packed;
 mod reconcile;
 mod vector;
+mod write_sets;

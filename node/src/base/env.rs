@@ -105,6 +105,11 @@ pub trait Observer: Send + Sync + 'static {
     /// An entry, which may be a tombstone, was evicted to make room or purged as possibly stale.
     /// `unacknowledged` is true if its latest change was still in flight to a connected peer.
     fn evicted(&self, node: &NodeId, key: &[u8], entry: &Entry, unacknowledged: bool);
+    /// An entry is about to be [evicted](Self::evicted), because it may lack a write for which a debt stands.
+    fn purged(&self, _node: &NodeId, _key: &[u8], _entry: &Entry) {}
+    /// A recall for a write has found no current copy, so the key starts empty. These owners have answered, each to a
+    /// request that was sent at `asked` or later.
+    fn reset(&self, _node: &NodeId, _key: &[u8], _answered: &[ActorId], _asked: Instant) {}
     /// An entry from another node was not stored, because it may be older than an evicted entry or a part of one.
     fn discarded(&self, _node: &NodeId, _key: &[u8], _entry: &Entry) {}
     /// The flush watermark advanced; entries stamped at or before it are deleted.

@@ -88,6 +88,12 @@ struct Outcome<'a> {
 }
 
 impl Outcome<'_> {
+    /// Returns whether this node may lack writes to a key. A key that another owner has kept may be absent here, but
+    /// a copy of it must have every write.
+    fn is_excused_by_eviction(&self, key: &Bytes) -> bool {
+        self.ledger.was_evicted(key) && (self.ledger.was_lost(key) || !self.held.contains_key(key))
+    }
+
     fn check_flush(&self) -> Checked {
         let (flushed, latest) = (self.running.watch.replica(Replica::flushed), self.ledger.flushed());
         require(flushed == latest || self.ledger.crashed_with_flush(), "a flush reaches every node", || {
@@ -116,7 +122,7 @@ impl Outcome<'_> {
                 || (is_lost || is_gone) && (is_dead || face.map(|face| face.rank()) < Some(rank))
         };
         let expected = ledger.expected();
-        let owned = expected.iter().filter(|(key, _)| engine.holds(key) && !ledger.was_evicted(key));
+        let owned = expected.iter().filter(|(key, _)| engine.holds(key) && !self.is_excused_by_eviction(key));
         let wrong = Vec::from_iter(owned.filter(|(key, wanted)| !is_right(key, wanted)));
         require(wrong.is_empty(), "the latest acknowledged write wins", || {
             let shown = wrong.iter().take(DIFFERENCES_SHOWN);
@@ -131,7 +137,7 @@ impl Outcome<'_> {
         let mut judged =
             ledger.histories().iter().filter(|(key, history)| engine.holds(key) && !history.is_unjudged);
         judged.try_for_each(|(key, history)| {
-            let is_dropped = ledger.was_evicted(key) || ledger.slot_lost(key).is_some();
+            let is_dropped = self.is_excused_by_eviction(key) || ledger.slot_lost(key).is_some();
             let (entry, failures) = (self.held.get(key).copied(), Failures { is_dropped, ..failures });
             history.check_outcome(entry, self.now_ms, failures).map_err(|broken| broken.of_key(key))
         })

@@ -195,6 +195,8 @@ pub fn all() -> &'static [Scenario] {
         full_cache::restart_in_outage::READY_IN_OUTAGE,
         full_cache::notices::SCENARIO,
         full_cache::scan::SCENARIO,
+        full_cache::silence::SILENT_OWNER,
+        full_cache::silence::FLOODED_SILENCE,
         full_cache::small_newcomer::SCENARIO,
         full_cache::overtaken_fill::SCENARIO,
         full_cache::kept_slots::SCENARIO,

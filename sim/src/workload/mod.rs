@@ -187,7 +187,7 @@ impl Operation {
     /// Only operations that depend on the current value recall an evicted key.
     fn access(self) -> Access {
         match self {
-            Self::SetIf(Condition::IfPresent) | Self::Expire | Self::Persist => Access::Write,
+            Self::SetIf(_) | Self::Expire | Self::Persist => Access::Write,
             _ => Access::Read,
         }
     }

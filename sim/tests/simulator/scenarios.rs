@@ -44,6 +44,16 @@ fn deployments() {
 }
 
 #[test]
+fn silent_owner() {
+    assert_passes("silent-owner", 3);
+}
+
+#[test]
+fn flooded_silence() {
+    assert_passes("flooded-silence", 3);
+}
+
+#[test]
 fn scan() {
     assert_passes("scan", 4);
 }

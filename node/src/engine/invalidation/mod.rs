@@ -180,7 +180,7 @@ impl Engine {
         };
         match options.condition {
             Condition::Always => self.overwrite(key, &mut set)?,
-            Condition::IfAbsent | Condition::IfPresent => self.write_if(key, options.condition, &mut set)?,
+            Condition::IfAbsent | Condition::IfPresent => self.write(key, &mut set)?,
         }
         Ok(written)
     }

@@ -14,7 +14,7 @@ pub(super) mod writer;
 use bytes::Bytes;
 use rumour_crdt::{Entry, UNCOMPRESSED_BYTES};
 
-use super::{Access, Condition, Engine, KEY_BYTES_LIMIT, SetExpiry, SetOptions, Writer};
+use super::{Condition, Engine, KEY_BYTES_LIMIT, SetExpiry, SetOptions, Writer};
 use crate::replica::error::CacheError;
 use crate::replica::outbox::Replaced;
 pub(super) use finish::WriteEffect;
@@ -52,20 +52,6 @@ impl Engine {
     /// See [`CacheError`]. On error, `write` is not called.
     pub fn write<R>(&self, key: &[u8], write: impl FnOnce(&mut Writer<'_>) -> R) -> Result<R, CacheError> {
         self.change(key, |key, lacks| if lacks { Err(CacheError::Evicted) } else { Ok(write(key)) })?
-    }
-
-    /// Like `write`, for a conditional write. A key that this owner has evicted counts as absent for `NX`.
-    pub(super) fn write_if<R>(
-        &self,
-        key: &[u8],
-        condition: Condition,
-        write: impl FnOnce(&mut Writer<'_>) -> R,
-    ) -> Result<R, CacheError> {
-        if condition == Condition::IfAbsent && !self.lacks(key, Access::Read) {
-            self.overwrite(key, write)
-        } else {
-            self.write(key, write)
-        }
     }
 
     /// Like `write`, for a change that replaces or deletes the key regardless of its value. The key need not
@@ -145,7 +131,7 @@ impl Engine {
         if let Some(expires_at_ms) = expires_at_ms.filter(|_| options.condition == Condition::Always) {
             return self.put(key, &value, expires_at_ms, || value.clone()).map(|()| true);
         }
-        self.write_if(key, options.condition, |key| {
+        self.write(key, |key| {
             let written = options.condition.holds(key.kind().is_some());
             if written {
                 key.update(value, options.expiry);

@@ -24,6 +24,7 @@ mod gate;
 mod large;
 mod listing;
 mod messages;
+mod purge;
 mod rerouted;
 mod respond;
 mod retries;
@@ -242,7 +243,7 @@ fn merge_with(
                 Some(
                     Applied::Merged(_)
                     | Applied::Fenced(_)
-                    | Applied::Rebased(_)
+                    | Applied::Spread(_)
                     | Applied::Flushed
                     | Applied::Discarded
                     | Applied::NeedsWhole,

@@ -15,11 +15,11 @@ use crate::base::lite::is_lite;
 use crate::base::timeouts::{ACK_TIMEOUT, LAG_LIMIT, SYNC_STALL_TIMEOUT};
 use crate::base::worker;
 use crate::cluster::slot::SLOTS;
-use crate::protocols::peers::{PeerError, Rpc, Serve, actor_of, malformed, unavailable};
+use crate::protocols::peers::{PeerError, Rpc, Serve, actor_of, malformed, unavailable, version_6};
 use crate::replica::NEW_OWNER_GRACE;
 use crate::replica::outbox::HandoffStatus;
 use crate::replica::progress::{Handover, later};
-use crate::replica::store::{Purged, SlotContents};
+use crate::replica::store::{PurgeScope, SlotContents};
 
 /// How long the end of a repair waits for recent evictions to be confirmed, before it turns them into debts.
 const CONFIRMATION_TIMEOUT: Duration = LAG_LIMIT.saturating_mul(3);
@@ -141,7 +141,8 @@ impl SyncService {
                 return Ok(());
             }
             let Handover { creditor, debt, is_paid } = handover;
-            let purge = Purge { clock: self.replica.clock.send_time(), creditor, debt: &*debt, is_paid };
+            let sent = version_6::debt_for(peer, &debt);
+            let purge = Purge { clock: self.replica.clock.send_time(), creditor, debt: sent, is_paid };
             let clock = self.peers.advance_clock_past(purge.transfer(peer, SYNC_STALL_TIMEOUT).await?)?;
             if creditor == owner {
                 store.progress().handle_debt_paid(creditor, &debt, clock);
@@ -215,14 +216,8 @@ impl SyncService {
             }
             let applied = store.progress().applied_part(&handover, until);
             store.move_protection().purge_parked(&handover.debt);
-            let mut purged = Purged::default();
-            let slots: Vec<u16> = slots.iter().collect();
-            for slots in slots.chunks(self.slots_per_step()) {
-                slots.iter().for_each(|slot| {
-                    store.purge_slot(*slot, &handover.debt, applied.as_deref(), until, &mut purged);
-                });
-                worker::yield_between_steps().await;
-            }
+            let scope = PurgeScope { debt: &handover.debt, applied: applied.as_deref(), until };
+            let purged = self.purge(&slots, &scope).await;
             let clock = self.replica.clock.send_time();
             store.progress().handle_debt_applied(&handover, until, clock);
             counters.purges.add(1);
@@ -262,7 +257,7 @@ impl SyncService {
     }
 
     /// Sizes the steps of a pass by their work, because each yield takes long on a busy node.
-    fn slots_per_step(&self) -> usize {
+    pub(super) fn slots_per_step(&self) -> usize {
         VISITS_PER_STEP.div_ceil(1 + self.replica.store.len() / SLOTS)
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::Peer;
@@ -71,12 +72,12 @@ impl RecallState {
     }
 
     /// Stores the copies that are current. Closes the keys whose verdict satisfies `ends`, and returns them
-    /// with their verdicts. A stale key also has the owners that have answered.
+    /// with their verdicts and the owners that have answered.
     fn conclude(
         &mut self,
         replica: &Replica,
         ends: impl Fn(RecallVerdict) -> bool,
-    ) -> Vec<(Bytes, RecallVerdict, Vec<ActorId>)> {
+    ) -> Vec<(Bytes, RecallVerdict, SmallVec<ActorId, 4>)> {
         let mut ended = Vec::new();
         let now_ms = replica.clock.due_ms();
         let mut evidence = RecallAnswers { until: self.until, ..RecallAnswers::default() };
@@ -100,8 +101,7 @@ impl RecallState {
                     .filter(|own| evidence.copies.iter().any(|copy| copy.version == *own));
                 self.fetched.copies.extend(same.map(|version| (key.clone(), version)));
             } else if verdict != RecallVerdict::Held && ends(verdict) {
-                let answered = if verdict.is_stale() { evidence.answered.clone() } else { Vec::new() };
-                ended.push((key.clone(), verdict, answered));
+                ended.push((key.clone(), verdict, SmallVec::from(&evidence.answered[..])));
             }
             verdict != RecallVerdict::Held && !ends(verdict)
         });
@@ -130,6 +130,7 @@ impl ReadService {
         deadline: Instant,
     ) -> Fetched {
         let mut first_round_ended = None;
+        let asked = Instant::now();
         while !state.open.is_empty() {
             let (rtt, is_complete) = self.recall_round(&mut state, intent, deadline).await;
             // A slow first answer must not use up the time for confirmations.
@@ -149,16 +150,32 @@ impl ReadService {
                 if verdict.is_stale() {
                     self.replica.store.drop_stale(&key);
                 }
-                state
-                    .fetched
-                    .keys_for(verdict, intent, || is_patient || self.is_any_silent(&key, &answered))
-                    .insert(key);
+                let may_retry = || {
+                    is_patient || verdict == RecallVerdict::Unproven || self.is_any_silent(&key, &answered)
+                };
+                state.fetched.keys_for(verdict, intent, may_retry).insert(key.clone());
+                if let Some(observer) = &self.peers.observer
+                    && intent == Intent::Write
+                    && !state.fetched.unsure.contains(&key)
+                {
+                    observer.reset(&self.replica.node, &key, &answered, asked);
+                }
             }
             if !state.open.is_empty() {
                 sleep(RECHECK_INTERVAL).await;
             }
         }
         state.fetched
+    }
+
+    /// Merges the copies of the holders that answer by the deadline into keys that this node holds.
+    pub(crate) async fn merge_copies(self: &Arc<Self>, keys: &[Bytes], deadline: Instant) {
+        let mut holders = self.connected_holders(&ReadKey::locate_all(&self.replica.store, keys));
+        holders.retain(|(peer, _)| !self.is_suspect(peer));
+        let asking =
+            holders.iter().map(|(peer, keys)| self.fetch_batched(peer, keys, Wanted::Latest, deadline));
+        // A copy that does not arrive only leaves its key as it is.
+        let _ = timeout_at(deadline, join_all(asking)).await;
     }
 
     /// Asks every connected holder once, and waits until all keys are held, or each holder has answered, is suspect

@@ -10,7 +10,7 @@ use crate::replica::progress::RecallVerdict;
 /// The purpose for which keys are recalled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Access {
-    /// A read, a delete or a set-if-absent. A key that this owner has evicted counts as missing.
+    /// A read or a delete. A key that this owner has evicted counts as missing.
     Read,
     /// A change that depends on the current state, which is any change except setting or deleting a key.
     Write,

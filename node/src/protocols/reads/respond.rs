@@ -166,9 +166,10 @@ fn give(
             None if is_too_large => {}
             None => {
                 version = None;
-                reply
-                    .evicted
-                    .extend(replica.store.doubts_about(key).map(|doubts| (reply.held.len() as u32, doubts)));
+                if let Some(doubts) = replica.store.doubts_about(key) {
+                    bytes += doubts.iter().map(|doubt| doubt.write.writes.heap_bytes()).sum::<usize>();
+                    reply.evicted.insert(reply.held.len() as u32, doubts);
+                }
             }
         }
         reply.held.push(ReplierKeyState { version, whole });
@@ -191,6 +192,7 @@ impl ReadService {
         replica.subscriptions.lock().track(from.incarnation, keys);
         let mut reply = answer(self, from, &request, add_positions).await.map_err(unavailable)?;
         self.peers.unmark_reply(from, reply.entries.iter_mut().map(|(_, entry)| entry));
+        self.peers.reduce_doubts(from, reply.evicted.values_mut().flatten());
         if !is_lite(from.incarnation) {
             let absent = reply.evicted.keys().filter_map(|index| request.keys.get(*index as usize));
             absent.for_each(|asked| store.note_asked_for(&asked.key));

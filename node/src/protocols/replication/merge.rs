@@ -16,9 +16,9 @@ use crate::base::lite::is_lite;
 use crate::cluster::configuration::ConfigProgress;
 use crate::cluster::slot::slot_of;
 use crate::replica::Replica;
-use crate::replica::outbox::{OutboundChange, PayloadForm, Priority, Records};
+use crate::replica::outbox::{PayloadForm, Records};
 use crate::replica::progress::CollectedKey;
-use crate::replica::store::{Applied, Delivery, EntrySender, PREFETCH_LIMIT, is_written_only_by};
+use crate::replica::store::{Applied, Delivery, EntrySender, PREFETCH_LIMIT};
 
 /// Merges the entries of a frame. Also returns the keys that the source must send whole. Returns no acknowledgement
 /// if the frame is rejected, because its units cannot be merged without those keys. `pause_commands` returns a
@@ -428,11 +428,7 @@ impl<'a> Merger<'a> {
         let has_won = self.flags.has(Flags::AWAITED)
             && newest.actor != from
             && replica.store.newest_at(replica.store.position(key)).contains(&newest);
-        let evicts = replica.store.has_evicted_keys();
-        let is_start = evicts && whole && entry.contents().is_some() && is_written_only_by(&entry, from);
-        let started = is_start.then(|| entry.version());
-        let is_copy = evicts && whole && entry.contents().is_some() && replica.store.slots.is_foreign(key);
-        let foreign = is_copy.then(|| entry.version());
+        let fetched = replica.large_fetch_version(key, &entry);
         let sender = EntrySender { actor: from, read };
         let applied = replica.apply_observed(key, entry, due_ms, Delivery::ByReplication(sender));
         if applied == Applied::NeedsWhole {
@@ -440,11 +436,6 @@ impl<'a> Merger<'a> {
         }
         if !matches!(&applied, Applied::Merged(merged) if !merged.overtaken && !has_won) {
             self.note_overtaken(key, newest);
-        }
-        // The sender has recreated a key that still exists here. Send the merged key, or owners that had
-        // evicted it would show only the new part.
-        if started.is_some_and(|started| replica.store.version(key).is_some_and(|held| held != started)) {
-            replica.fanout.enqueue(key, &OutboundChange::Whole, Priority::Normal, None);
         }
         match applied {
             Applied::Collected(dead) => self.gone.extend(Replica::gone(Bytes::copy_from_slice(key), &dead)),
@@ -454,7 +445,7 @@ impl<'a> Merger<'a> {
         if whole && read == self.sender.read {
             replica.record_arrival(key, from, read);
         }
-        if let Some(version) = foreign {
+        if let Some(version) = fetched {
             replica.release_replicated(key, version, from.get());
         }
         true

@@ -57,7 +57,7 @@ use watermarks::Watermarks;
 pub(crate) use confirmations::{ANY_WRITER, Capacity, Confirmed};
 pub(crate) use evictions::debts::{Debt, Handover};
 pub(crate) use evictions::doubt::{Doubt, OwnerCopy, RecallAnswers, RecallVerdict};
-pub(crate) use evictions::key_filter::EvictedWrite;
+pub(crate) use evictions::evicted_write::EvictedWrite;
 pub(crate) use evictions::recent::{Loss, RecentEvictions};
 pub(crate) use log::LogProgress;
 pub(crate) use marks::Mark;

@@ -41,6 +41,13 @@ impl Replica {
         known.iter().for_each(|(key, version)| self.foreign_copies().release(key, Some(*version)));
     }
 
+    /// Returns the version of a replicated entry that must be [released](Self::release_replicated) after its merge. The
+    /// owners may evict a collection, so a foreign copy of it must not stay until they have it again.
+    pub(crate) fn large_fetch_version(&self, key: &[u8], entry: &Entry) -> Option<u64> {
+        let is_collection = entry.contents().is_some() && !entry.is_delta();
+        (is_collection && !self.may_repair(key)).then(|| entry.version())
+    }
+
     /// Releases a foreign copy at the `version` that the node `sender` has replicated, if that node owns the key. A key
     /// that is too large for a reply arrives that way, possibly after its read has ended.
     pub(crate) fn release_replicated(&self, key: &[u8], version: u64, sender: u64) {

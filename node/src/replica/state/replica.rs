@@ -227,7 +227,7 @@ impl Replica {
             Applied::Collected(_) => self.counters.collected_again.add(1),
             Applied::Merged(_)
             | Applied::Fenced(_)
-            | Applied::Rebased(_)
+            | Applied::Spread(_)
             | Applied::Flushed
             | Applied::Discarded
             | Applied::NeedsWhole => {}
@@ -235,7 +235,7 @@ impl Replica {
     }
 
     /// Merges an entry into the store, and replicates the result if the other owners need it. Never returns
-    /// [`Applied::Fenced`] or [`Applied::Rebased`].
+    /// [`Applied::Fenced`] or [`Applied::Spread`].
     #[inline]
     fn merge(&self, key: &[u8], entry: Entry, due_ms: u64, brought: Delivery) -> Applied {
         let is_collected = |dead: &Entry, is_merged| self.progress().has_collected(dead, is_merged);
@@ -244,7 +244,7 @@ impl Replica {
                 self.counters.collected_again.add(1);
                 merged
             }
-            Applied::Rebased(merged) => merged,
+            Applied::Spread(merged) => merged,
             applied => return applied,
         };
         if !self.fanout.enqueue(key, &OutboundChange::Whole, Priority::Normal, None) {

@@ -1,10 +1,12 @@
-//! Admits entries from peers. Decides which may be [merged](super::merge), and what to report to the sender.
+//! Applies an entry that has arrived: carries out its [verdict](super::coherence::admission), and says what to report to
+//! the sender.
 
 use rumour_crdt::{ActorId, Entry, Hlc, Merged, Stamp};
 
+use super::coherence::admission::{Source, Verdict};
 use super::coherence::horizon::LossCause;
 use super::layout::shard::Shard;
-use super::merge::{Checks, IncomingEntry};
+use super::merge::IncomingEntry;
 use super::{SLOTS_PER_SHARD, Store, apply_flush};
 use crate::replica::progress::ANY_WRITER;
 use crate::replica::store::invalidations::Hidden;
@@ -41,10 +43,9 @@ pub(crate) enum Applied {
     Collected(Dead),
     /// The entry was merged without the parts that had been removed here. The other owners need the result.
     Fenced(Merged),
-    /// Contributions have outlived their epoch. Each owner's record of the ended ones depends on the order of its
-    /// merges, and sync does not compare them once keys are evicted, which may have begun without this node's knowledge,
-    /// or begin before the next session. So the other owners need the result.
-    Rebased(Merged),
+    /// The entry was merged, and the other owners need the result, because sync does not bring it to an owner that has
+    /// evicted the key. See [`Store::must_spread`].
+    Spread(Merged),
     /// The entry may be older than an evicted entry, or only part of one. It counts as merged and immediately
     /// evicted.
     Discarded,
@@ -74,12 +75,21 @@ pub(super) struct Located<'a> {
 
 impl Located<'_> {
     #[inline]
-    fn is_in(self, shard: &Shard) -> bool {
+    pub(super) fn is_in(self, shard: &Shard) -> bool {
         shard.slot(self.slot % SLOTS_PER_SHARD).find(self.hash, self.key).is_some()
     }
 }
 
 impl Delivery {
+    pub(super) fn source(self) -> Source {
+        match self {
+            Self::ByReplication(_) => Source::Replication,
+            Self::BySync(_) => Source::Sync,
+            Self::AsHeld => Source::Answer,
+            Self::FromSnapshot | Self::FromLog | Self::FromDisk(_) => Source::Own,
+        }
+    }
+
     /// Returns the writer whose confirmations cover the writes in an entry.
     pub(super) fn writer_of(self, entry: &Entry) -> ActorId {
         match self {
@@ -122,56 +132,96 @@ impl Store {
         brought: Delivery,
         is_collected: impl FnOnce(&Entry, bool) -> bool,
     ) -> Applied {
-        // Only a faulty peer sends a patch outside replication. Its edits must not be stored as a value.
-        let is_patch = incoming.is_patch();
-        if is_patch && (!matches!(brought, Delivery::ByReplication(_)) || incoming.is_due(now_ms)) {
+        let (slot, hash) = self.locate(key);
+        let at = Located { slot, hash, key };
+        if incoming.is_patch() && incoming.is_due(now_ms) {
             return Applied::NeedsWhole;
         }
         incoming.expire(now_ms);
-        let (slot, hash) = self.locate(key);
-        let at = Located { slot, hash, key };
         self.note_if_relayed(slot, &incoming, brought);
         let mut shard = match brought {
             // The caller holds locks that a running script may need, so it must not wait for one.
             Delivery::FromLog => self.lock(slot / SLOTS_PER_SHARD),
             _ => self.lock_for_merge(at, &incoming),
         };
-        if is_patch && !self.admits_patch(&shard, at, &incoming) {
-            return Applied::NeedsWhole;
-        }
         if let Delivery::FromDisk(hidden) = brought
             && !self.admit_from_disk(&shard, at, &mut incoming, hidden)
         {
             return Applied::Discarded;
         }
         // If the entry is hidden, its writer must be notified.
-        let is_fetched = !matches!(brought, Delivery::ByReplication(_) | Delivery::BySync(_));
+        let is_fetched = matches!(brought.source(), Source::Answer | Source::Own);
         let was_hidden = self.hide_incoming(key, &mut incoming, is_fetched);
         if !apply_flush(key, &mut incoming, shard.flushed()) {
             return Applied::Flushed;
         }
         self.move_protection().complete_copy(&mut shard, at, &mut incoming, brought, now_ms);
-        let may_be_evicted = self.check_horizon(&mut shard, at, &incoming, brought);
-        // An evicted entry may have been newer.
-        let may_be_overtaken = may_be_evicted && incoming.stamp().time <= shard.recent.horizon(slot);
-
-        let mut applied = if self.is_stray_delta(&shard, at, &incoming)
-            || may_be_evicted && !self.is_current(&shard, at, &incoming, brought)
-        {
-            self.discard(&mut shard, at, incoming, now_ms, brought);
-            Applied::Discarded
-        } else {
-            let applied = self.merge_delivered(&mut shard, at, incoming, now_ms, brought, is_collected);
-            if may_be_evicted && matches!(applied, Applied::Merged(_) | Applied::Fenced(_)) {
-                // Deltas may have arrived before this entry.
-                self.admit_unproven(&mut shard, at, now_ms, |_| true);
-            }
-            applied
-        };
+        let mut applied = self.admit(&mut shard, at, incoming, now_ms, brought, is_collected);
         drop(shard);
         self.keep_within_limit();
-        if let Applied::Merged(merged) | Applied::Fenced(merged) | Applied::Rebased(merged) = &mut applied {
-            merged.overtaken |= was_hidden || may_be_overtaken;
+        if let Applied::Merged(merged) | Applied::Fenced(merged) | Applied::Spread(merged) = &mut applied {
+            merged.overtaken |= was_hidden;
+        }
+        applied
+    }
+
+    /// Carries out the verdict on an entry.
+    #[inline]
+    fn admit(
+        &self,
+        shard: &mut Shard,
+        at: Located<'_>,
+        entry: Entry,
+        now_ms: u64,
+        brought: Delivery,
+        is_collected: impl FnOnce(&Entry, bool) -> bool,
+    ) -> Applied {
+        let Located { slot, hash, key } = at;
+        loop {
+            let verdict = self.admission(shard, at, &entry, brought).verdict();
+            match verdict {
+                Verdict::Continue | Verdict::Merge => {
+                    let incoming = IncomingEntry::new(entry, brought, verdict);
+                    return self.merge_delivered(shard, at, incoming, now_ms, is_collected);
+                }
+                Verdict::Restore => {
+                    let incoming = IncomingEntry::new(entry, brought, verdict);
+                    return self.restore_lost(shard, at, incoming, now_ms, is_collected);
+                }
+                Verdict::Ask => return Applied::NeedsWhole,
+                Verdict::Hold => {
+                    self.hold(hash, entry, now_ms);
+                    return Applied::Discarded;
+                }
+                Verdict::Discard => {
+                    self.discard(shard, at, entry, now_ms, brought);
+                    return Applied::Discarded;
+                }
+                // The key is lost afterwards, so the next verdict is another one.
+                Verdict::Evict => {
+                    self.remove_record_if(shard, slot, hash, LossCause::Stale, |record, _| {
+                        record.key() == key
+                    });
+                }
+            }
+        }
+    }
+
+    /// Stores an entry for a key that may have been evicted, with the deltas that have arrived before it.
+    fn restore_lost(
+        &self,
+        shard: &mut Shard,
+        at: Located<'_>,
+        incoming: IncomingEntry,
+        now_ms: u64,
+        is_collected: impl FnOnce(&Entry, bool) -> bool,
+    ) -> Applied {
+        // An evicted entry may have been newer.
+        let may_be_overtaken = incoming.entry.stamp().time <= shard.recent.horizon(at.slot);
+        let mut applied = self.merge_delivered(shard, at, incoming, now_ms, is_collected);
+        if let Applied::Merged(merged) | Applied::Fenced(merged) = &mut applied {
+            merged.overtaken |= may_be_overtaken;
+            self.admit_unproven(shard, at, now_ms, |_| true);
         }
         applied
     }
@@ -192,63 +242,28 @@ impl Store {
         true
     }
 
-    /// Returns whether a key is absent and may have been evicted. First drops a stored entry that would lose to the
-    /// incoming one, if that may in turn have lost to an evicted entry: neither can be served.
-    #[inline]
-    fn check_horizon(&self, shard: &mut Shard, at: Located<'_>, incoming: &Entry, brought: Delivery) -> bool {
-        let Located { slot, hash, key } = at;
-        if !self.slots.held.contains(slot) || !self.has_horizon(shard, slot, key) {
-            return false;
-        }
-        if self.replaces_fresh_start(shard, at, incoming.stamp())
-            && !self.is_current(shard, at, incoming, brought)
-        {
-            self.remove_record_if(shard, slot, hash, LossCause::Stale, |record, _| {
-                record.key() == key && self.may_drop(slot, record)
-            });
-        }
-        !at.is_in(shard)
-    }
-
-    /// Returns whether this node would pass a delta on to the owners as a whole key. They may have evicted the rest.
-    #[inline]
-    fn is_stray_delta(&self, shard: &Shard, at: Located<'_>, incoming: &Entry) -> bool {
-        incoming.is_delta()
-            && self.has_evicted_keys()
-            && !self.slots.held.contains(at.slot)
-            && !at.is_in(shard)
-    }
-
-    /// Merges an entry with the checks that its delivery needs, and tells the fetches and the comparisons of its key.
+    /// Merges an entry, and notifies the fetches and the comparisons of its key.
     #[inline]
     fn merge_delivered(
         &self,
         shard: &mut Shard,
         at: Located<'_>,
-        entry: Entry,
+        incoming: IncomingEntry,
         now_ms: u64,
-        brought: Delivery,
         is_collected: impl FnOnce(&Entry, bool) -> bool,
     ) -> Applied {
         let Located { slot, hash, key } = at;
-        let is_held = self.slots.held.contains(slot);
-        let is_replicated = matches!(brought, Delivery::ByReplication(_));
-        let checks = Checks {
-            may_ask: is_held && is_replicated,
-            fences: (is_held || self.slots.is_former(slot))
-                && !matches!(brought, Delivery::FromSnapshot | Delivery::FromLog | Delivery::FromDisk(_))
-                && self.would_hold(at, &entry),
-        };
-        let is_state = entry.contents().is_some() && !(entry.is_delta() && is_replicated);
+        let IncomingEntry { ref entry, source, .. } = incoming;
+        let is_state = entry.contents().is_some() && !(entry.is_delta() && source == Source::Replication);
         if is_state && !at.is_in(shard) {
             self.compared.forget(hash);
         }
         let version = |shard: &Shard| {
             shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).map(|held| held.version(shard.actors()))
         };
-        let before_fetch = (!is_held && brought == Delivery::AsHeld).then(|| version(shard));
-        let writer = brought.writer_of(&entry);
-        let applied = self.merge(shard, at, IncomingEntry { entry, writer }, now_ms, checks, is_collected);
+        let before_fetch =
+            (source == Source::Answer && !self.slots.held.contains(slot)).then(|| version(shard));
+        let applied = self.merge(shard, at, incoming, now_ms, is_collected);
         if let Some(before) = before_fetch {
             let after = version(shard);
             self.pins.with(hash, |pin| pin.note_fetched(before, after));
@@ -258,15 +273,6 @@ impl Store {
             self.compared.renew_baseline(hash);
         }
         applied
-    }
-
-    /// Returns whether a patch will be merged into a stored state. Discarding or fencing it would treat its edits as
-    /// a value.
-    fn admits_patch(&self, shard: &Shard, at: Located<'_>, patch: &Entry) -> bool {
-        self.slots.held.contains(at.slot)
-            && at.is_in(shard)
-            && !self.replaces_fresh_start(shard, at, patch.stamp())
-            && !self.progress.has_merged(at.slot, patch.stamp())
     }
 
     /// Merges the unproven entry of a pinned key if it is `wanted`, and drops it otherwise.
@@ -284,8 +290,9 @@ impl Store {
             entry.expire(now_ms);
             self.hide_incoming(key, &mut entry, true);
             if apply_flush(key, &mut entry, shard.flushed()) {
-                let incoming = IncomingEntry { entry, writer: ANY_WRITER };
-                self.merge(shard, at, incoming, now_ms, Checks::default(), |_, _| false);
+                let incoming =
+                    IncomingEntry { entry, writer: ANY_WRITER, source: Source::Own, verdict: Verdict::Merge };
+                self.merge(shard, at, incoming, now_ms, |_, _| false);
             }
         }
     }

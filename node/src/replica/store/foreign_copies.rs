@@ -107,11 +107,10 @@ impl Store {
         };
         // An owner whose queue had no room lacks the change, and the other owners may evict it before they notice.
         if version.is_none() && self.has_evicted_keys() {
-            let written = shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).map(|record| {
-                let (time, version) =
-                    record.read(shard.actors(), |entry| (entry.newest().time, entry.version()));
-                EvictedWrite { time, version }
-            });
+            let written = shard
+                .slot(slot % SLOTS_PER_SHARD)
+                .find(hash, key)
+                .map(|record| record.read(shard.actors(), EvictedWrite::of));
             let loss = Loss { is_foreign: true, ..Loss::default() };
             written.into_iter().for_each(|write| shard.recent.push(slot, hash, self.actor, write, loss));
             self.memory.note_recent();

@@ -3,7 +3,7 @@
 //! The result equals that of [`Store::modify`] or [`Store::apply`]. Wherever those do more than change the key's state,
 //! this path changes nothing, and the caller falls back to them.
 
-use rumour_crdt::{ActorId, Draft, Entry, Hlc, Merged, Stamp, Tags, WriteRecord};
+use rumour_crdt::{ActorId, Draft, Entry, Hlc, Merged, Tags, WriteRecord};
 
 use super::apply::Located;
 use super::layout::prefetch::prefetch_flush_bound;
@@ -107,7 +107,7 @@ impl Store {
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
         if epoch < shard.flushed() && database_of(key) == 0
             || self.invalidations.has_any() && self.invalidations.hides(key, epoch, Tags::none()).is_some()
-            || !record.is_delta() && !self.is_clear_of_evictions(&shard, at, epoch)
+            || !record.is_delta() && !self.admits_in_place(&shard, at, epoch)
         {
             return None;
         }
@@ -165,19 +165,6 @@ impl Store {
         });
         shard.flush_bounds[target.slot].note_write(change.written_at(input));
         is_made
-    }
-
-    /// Returns whether a whole key of this epoch needs no comparison with what this node may have evicted.
-    fn is_clear_of_evictions(&self, shard: &Shard, at: Located<'_>, epoch: Stamp) -> bool {
-        let Located { slot, hash, key } = at;
-        let is_held = self.slots.held.contains(slot);
-        if is_held && !self.has_horizon(shard, slot, key) {
-            return true;
-        }
-        match shard.slot(slot % SLOTS_PER_SHARD).find(hash, key) {
-            Some(_) => !self.replaces_fresh_start(shard, at, epoch),
-            None => is_held && epoch.time > shard.recent.horizon(slot) && !self.pins.contains(hash),
-        }
     }
 
     /// Returns a copy of the key's entry if an observer is installed.

@@ -1,42 +1,67 @@
-//! Merges an [admitted](super::apply) entry with the stored one, under the lock of its shard.
+//! Merges an [admitted](super::coherence::admission) entry with the stored one, under the lock of its shard.
 
 use rumour_crdt::{ActorId, Contents, Entry, Merged};
 
-use super::apply::{Applied, Dead, Located, life_ms};
+use super::apply::{Applied, Dead, Delivery, Located, life_ms};
+use super::coherence::admission::{Source, Verdict};
 use super::layout::shard::Shard;
 use super::{ReplacedDots, SLOTS_PER_SHARD, Store};
+use crate::replica::progress::ANY_WRITER;
 use crate::replica::tracking;
 
-/// The checks that an entry passes before it is merged.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Checks {
-    /// Whether its sender can be asked for the whole key.
-    pub(super) may_ask: bool,
-    /// Whether the parts that this node has merged and no longer holds are dead.
-    pub(super) fences: bool,
-}
-
-/// An entry to merge, and the writer to which the change is attributed.
+/// An entry to merge.
 pub(super) struct IncomingEntry {
     pub(super) entry: Entry,
+    /// The writer to which the change is attributed.
     pub(super) writer: ActorId,
+    pub(super) source: Source,
+    pub(super) verdict: Verdict,
+}
+
+impl IncomingEntry {
+    #[inline]
+    pub(super) fn new(entry: Entry, brought: Delivery, verdict: Verdict) -> Self {
+        Self { writer: brought.writer_of(&entry), entry, source: brought.source(), verdict }
+    }
+}
+
+fn has_ended(entry: &Entry, life_ms: u64) -> bool {
+    entry.expiry().at_ms.is_some() && entry.is_dead(life_ms)
+}
+
+/// Returns whether a delta belongs to the life of the stored key. It does not show whether its expiry has ended a life
+/// that began before the stored one.
+fn continues(held: &Entry, delta: &Entry, life_ms: u64) -> bool {
+    let expiry = delta.expiry();
+    let brings_past_expiry =
+        expiry.at_ms.is_some_and(|at_ms| at_ms <= life_ms) && expiry.stamp != held.expiry().stamp;
+    !has_ended(held, life_ms) && !brings_past_expiry
+}
+
+/// Returns whether the state with the lower epoch has contributions that are later than the other's.
+fn is_rebased(one: &Entry, other: &Entry) -> bool {
+    let (low, high) = if one.stamp() < other.stamp() { (one, other) } else { (other, one) };
+    low.stamp() < high.stamp() && low.contents().is_some_and(|contents| contents.latest() > high.stamp())
 }
 
 impl Store {
     pub(super) fn merge(
         &self,
         shard: &mut Shard,
-        Located { slot, hash, key }: Located<'_>,
-        IncomingEntry { entry: mut incoming, writer }: IncomingEntry,
+        at: Located<'_>,
+        IncomingEntry { entry: mut incoming, writer, source, verdict }: IncomingEntry,
         now_ms: u64,
-        Checks { may_ask, fences }: Checks,
         is_collected: impl FnOnce(&Entry, bool) -> bool,
     ) -> Applied {
+        let Located { slot, hash, key } = at;
+        // Fencing a patch would treat its edits as a value.
+        if incoming.is_patch() && self.progress.has_merged(slot, incoming.stamp()) {
+            return Applied::NeedsWhole;
+        }
         // Do this under the lock, so that contributions evicted later are not part of the incoming entry.
         if let Some(contents) = incoming.contents_mut() {
             contents.set_unbroken_since(self.contributed_until());
         }
-        let at = Located { slot, hash, key };
         let mut slot = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
         // Apply a due local expiry before the merge, so that no older value becomes visible again.
         self.expire_if_due(&mut slot, hash, key, now_ms);
@@ -44,44 +69,28 @@ impl Store {
         slot.modify(hash, key, now_ms, |present| {
             present.iter_mut().for_each(|entry| self.hide(key, entry));
             let life_ms = present.as_ref().map_or(now_ms, |held| life_ms(held, &incoming, now_ms));
-            let has_ended = |entry: &Entry| entry.expiry().at_ms.is_some() && entry.is_dead(life_ms);
-            // A delta does not show whether its expiry has ended a life that began before the one held here.
-            let brings_past_expiry = |entry: &Entry| {
-                let expiry = incoming.expiry();
-                expiry.at_ms.is_some_and(|at_ms| at_ms <= life_ms) && expiry.stamp != entry.expiry().stamp
-            };
-            let needs_whole = |entry: &Entry| has_ended(entry) || brings_past_expiry(entry);
-            if may_ask && incoming.is_delta() && present.as_ref().is_none_or(needs_whole) {
-                return Applied::NeedsWhole;
-            }
-            let kept = if fences { self.fence(at, present.as_ref(), &incoming, life_ms) } else { None };
-            let lends_value = |held: &Entry| kept.is_none() && held.can_lend_value_to(&incoming);
-            if incoming.is_patch() && !present.as_ref().is_some_and(lends_value) {
-                return Applied::NeedsWhole;
-            }
-            if present.is_none() {
-                let was_live = !incoming.is_dead(now_ms);
-                let is_removed = if was_live {
-                    // The other owners of a former slot would not hear of the removal without a tombstone.
-                    kept.as_ref().is_some_and(|kept| kept.is_dead(now_ms)) && !self.slots.is_former(at.slot)
-                } else if !self.slots.held.contains(at.slot) && self.pins.contains(hash) {
-                    // A request that has fetched a foreign key needs its state, even if that is dead.
-                    false
+            let is_base = |held: &Entry| {
+                if incoming.is_patch() {
+                    held.can_lend_value_to(&incoming)
                 } else {
-                    is_collected(&incoming, self.has_had(at.slot, hash, &incoming))
-                };
-                if is_removed {
-                    return Applied::Collected(Dead {
-                        version: incoming.version(),
-                        newest: incoming.newest(),
-                        was_live,
-                    });
+                    continues(held, &incoming, life_ms)
                 }
+            };
+            if verdict == Verdict::Continue && !present.as_ref().is_some_and(is_base) {
+                return Applied::NeedsWhole;
+            }
+
+            let kept = self.without_removed(at, present.as_ref(), &incoming, source, life_ms);
+            if present.is_none() && self.was_removed(at, &incoming, kept.as_ref(), now_ms, is_collected) {
+                let was_live = !incoming.is_dead(now_ms);
+                return Applied::Collected(Dead {
+                    version: incoming.version(),
+                    newest: incoming.newest(),
+                    was_live,
+                });
             }
             let applied = if kept.is_some() { Applied::Fenced } else { Applied::Merged };
-            if let Some(kept) = kept {
-                incoming = kept;
-            }
+            let mut incoming = kept.unwrap_or(incoming);
             let Some(entry) = present else {
                 incoming.settle();
                 if let Some(observer) = &self.observer {
@@ -90,40 +99,110 @@ impl Store {
                 *present = Some(incoming);
                 return applied(Merged { changed: true, ..Merged::default() });
             };
-            // A peer whose clock is ahead has expired the value before this node.
-            if incoming.is_due(now_ms) && entry.is_visible() && incoming.version() == entry.version() {
-                self.notify_ended(key, tracking::Cause::Expired, Some((entry, entry.newest())));
-            }
-            let before = self.observer.is_some().then(|| entry.clone());
-            if incoming.is_patch() {
-                let Some(whole) = entry.take_patched(&incoming) else { return Applied::NeedsWhole };
-                incoming = whole;
-            }
-            let mut replaced = ReplacedDots::new();
-            let mut is_rebased = false;
-            let kinds = entry.contents().map(Contents::kind).zip(incoming.contents().map(Contents::kind));
-            let changes_type = kinds.is_some_and(|(ours, theirs)| ours != theirs);
-            for (side, other) in [(&*entry, &incoming), (&incoming, &*entry)] {
-                let is_lower = side.stamp() < other.stamp();
-                // Listing the dots of contributions can take as long as reading the whole key.
-                if is_lower || changes_type || has_ended(side) {
-                    replaced.extend(side.dots());
-                } else {
-                    replaced.extend(side.header_dots());
+            let is_rebased = is_rebased(entry, &incoming);
+            // Only a replicated entry has a known writer, and a whole one only if no other node has contributed.
+            let is_start = writer != ANY_WRITER && incoming.contents().is_some() && !incoming.is_delta();
+            let started = is_start.then(|| incoming.version());
+            match self.merge_states(key, entry, incoming, now_ms, life_ms) {
+                None => Applied::NeedsWhole,
+                Some(merged) if self.must_spread(at, entry, is_rebased && merged.changed, started) => {
+                    Applied::Spread(merged)
                 }
-                is_rebased |=
-                    is_lower && side.contents().is_some_and(|contents| contents.latest() > other.stamp());
-            }
-            let merged = entry.receive(&incoming, life_ms);
-            self.note_replaced(key, replaced, entry);
-            if let Some(observer) = &self.observer {
-                observer.merged(&self.node, key, before.as_ref(), &incoming, entry);
-            }
-            if is_rebased && merged.changed && self.slots.held.contains(at.slot) && self.may_any_evict() {
-                Applied::Rebased(merged)
-            } else {
-                applied(merged)
+                Some(merged) => applied(merged),
             }
         })
+    }
+
+    /// Returns a peer's entry without the parts that were removed here, or `None` if it has none.
+    #[inline]
+    fn without_removed(
+        &self,
+        at: Located<'_>,
+        held: Option<&Entry>,
+        incoming: &Entry,
+        source: Source,
+        life_ms: u64,
+    ) -> Option<Entry> {
+        let is_holder = self.slots.held.contains(at.slot) || self.slots.is_former(at.slot);
+        if source == Source::Own || !is_holder || !self.would_hold(at, incoming) {
+            return None;
+        }
+        self.fence(at, held, incoming, life_ms)
+    }
+
+    /// Returns whether this node has removed the record of an absent key, and needs none for this entry. `kept` is what
+    /// remains of the entry [without the removed parts](Self::without_removed).
+    #[inline]
+    fn was_removed(
+        &self,
+        at: Located<'_>,
+        incoming: &Entry,
+        kept: Option<&Entry>,
+        now_ms: u64,
+        is_collected: impl FnOnce(&Entry, bool) -> bool,
+    ) -> bool {
+        if !incoming.is_dead(now_ms) {
+            // The other owners of a former slot would not hear of the removal without a tombstone.
+            kept.is_some_and(|kept| kept.is_dead(now_ms)) && !self.slots.is_former(at.slot)
+        } else if !self.slots.held.contains(at.slot) && self.pins.contains(at.hash) {
+            // A request that has fetched a foreign key needs its state, even if that is dead.
+            false
+        } else {
+            is_collected(incoming, self.has_had(at.slot, at.hash, incoming))
+        }
+    }
+
+    /// Returns whether the other owners need a merged state, which they would otherwise get by sync.
+    ///
+    /// - If contributions [have outlived their epoch](is_rebased), each owner's record of the ended ones depends on the
+    ///   order of its merges. Eviction may have begun without this node's knowledge, or begin before the next session.
+    /// - If the sender has `started` a key with this version although it still exists here, the owners that have
+    ///   evicted the key would show only the new part.
+    pub(super) fn must_spread(
+        &self,
+        at: Located<'_>,
+        merged: &Entry,
+        is_rebased: bool,
+        started: Option<u64>,
+    ) -> bool {
+        is_rebased && self.slots.held.contains(at.slot) && self.may_any_evict()
+            || started.is_some_and(|started| self.has_evicted_keys() && started != merged.version())
+    }
+
+    /// Merges an entry into the stored one. Returns `None` if it is a patch that cannot be made there.
+    #[inline]
+    fn merge_states(
+        &self,
+        key: &[u8],
+        entry: &mut Entry,
+        mut incoming: Entry,
+        now_ms: u64,
+        life_ms: u64,
+    ) -> Option<Merged> {
+        // A peer whose clock is ahead has expired the value before this node.
+        if incoming.is_due(now_ms) && entry.is_visible() && incoming.version() == entry.version() {
+            self.notify_ended(key, tracking::Cause::Expired, Some((entry, entry.newest())));
+        }
+        let before = self.observer.is_some().then(|| entry.clone());
+        if incoming.is_patch() {
+            incoming = entry.take_patched(&incoming)?;
+        }
+        let mut replaced = ReplacedDots::new();
+        let kinds = entry.contents().map(Contents::kind).zip(incoming.contents().map(Contents::kind));
+        let changes_type = kinds.is_some_and(|(ours, theirs)| ours != theirs);
+        for (side, other) in [(&*entry, &incoming), (&incoming, &*entry)] {
+            // Listing the dots of contributions can take as long as reading the whole key.
+            if side.stamp() < other.stamp() || changes_type || has_ended(side, life_ms) {
+                replaced.extend(side.dots());
+            } else {
+                replaced.extend(side.header_dots());
+            }
+        }
+        let merged = entry.receive(&incoming, life_ms);
+        self.note_replaced(key, replaced, entry);
+        if let Some(observer) = &self.observer {
+            observer.merged(&self.node, key, before.as_ref(), &incoming, entry);
+        }
+        Some(merged)
     }
 }

@@ -159,9 +159,7 @@ impl Restorer<'_> {
 
     /// Returns whether the successor's entry may lack a write that this node has evicted, and that an owner never got.
     fn lacks_evicted_write(&self, shard: &Shard, at: Located<'_>, entry: &Entry) -> bool {
-        let is_missing = |doubt: &Doubt| {
-            !doubt.lacking.is_empty() && doubt.write.may_be_missing_from(entry.stamp().time, entry.version())
-        };
+        let is_missing = |doubt: &Doubt| !doubt.lacking.is_empty() && !doubt.write.is_within(entry);
         self.may_have_evicted_later(shard, at, entry)
             && self.store.doubts(shard, at.slot, at.hash).iter().any(is_missing)
     }

@@ -21,7 +21,7 @@ pub(crate) struct Failures<'a> {
     pub(crate) writers: &'a BTreeSet<ActorId>,
     /// Whether any node has lost its memory.
     pub(crate) has_crash: bool,
-    /// Whether a node has evicted the key, or has reported the loss of its slot.
+    /// Whether eviction explains missing writes, or a node has reported the loss of its slot.
     pub(crate) is_dropped: bool,
 }
 

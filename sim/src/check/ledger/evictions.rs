@@ -4,7 +4,7 @@
 //! other nodes may recall that copy. And a write is lost if every node that knew of it has crashed, or has
 //! evicted it before joining its cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use rumour_crdt::{Entry, Hlc, Stamp};
@@ -19,6 +19,10 @@ use crate::check::{Checked, Face, require, show};
 #[derive(Debug, Default)]
 pub(super) struct Evictions {
     evicted: BTreeMap<Bytes, Vec<Eviction>>,
+    /// The foreign copies that nodes have dropped without an eviction. Their writes can cause debts too.
+    given_up: BTreeMap<Bytes, Vec<Entry>>,
+    /// The evicted keys that have started empty, or of which a node has dropped writes that no other owner had.
+    lost: BTreeSet<Bytes>,
     protected: BTreeMap<Bytes, Vec<ProtectedCopy>>,
     /// When each key was last evicted, or when one of its lives was last replaced by a later epoch.
     last_loss: BTreeMap<Bytes, Instant>,
@@ -45,6 +49,16 @@ struct ProtectedCopy {
     entry: Entry,
     by_owner: bool,
     replaced_at: Option<Instant>,
+}
+
+/// Returns whether merging `other` would leave a state as it is.
+pub(crate) fn contains(state: &Entry, other: &Entry) -> bool {
+    let is_unchanged = || {
+        let mut merged = state.clone();
+        let _ = merged.merge(other);
+        merged.version() == state.version()
+    };
+    !other.is_delta() && other.version() == state.version() || is_unchanged()
 }
 
 impl Evictions {
@@ -139,6 +153,32 @@ impl Ledger {
 
     pub(crate) fn was_evicted(&self, key: &[u8]) -> bool {
         !self.evictions.of(key).is_empty()
+    }
+
+    /// Records that a node has dropped a copy of another owner's key.
+    pub(crate) fn give_up(&mut self, key: &[u8], entry: &Entry) {
+        if self.evictions.latest.is_some() {
+            self.evictions.given_up.entry(Bytes::copy_from_slice(key)).or_default().push(entry.clone());
+        }
+    }
+
+    pub(crate) fn lose(&mut self, key: &[u8]) {
+        self.evictions.lost.insert(Bytes::copy_from_slice(key));
+    }
+
+    /// Returns whether eviction explains missing writes. It does not while some owner has always had them all.
+    pub(crate) fn was_lost(&self, key: &[u8]) -> bool {
+        self.evictions.lost.contains(key)
+    }
+
+    /// Returns whether a copy provably has every write to its key that any node has dropped. If a write of an earlier
+    /// epoch has outlived the copy's epoch, nothing shows which of the removals before it still matter.
+    pub(crate) fn has_all_dropped_writes(&self, key: &[u8], copy: &Entry) -> bool {
+        let evicted = self.evictions.of(key).iter().map(|eviction| &eviction.entry);
+        let mut dropped = evicted.chain(self.evictions.given_up.get(key).into_iter().flatten()).rev();
+        dropped.all(|entry| {
+            !entry.outlives(copy.stamp()) || entry.stamp() == copy.stamp() && contains(copy, entry)
+        })
     }
 
     pub(crate) fn was_evicted_at(&self, node: &str, key: &[u8]) -> bool {

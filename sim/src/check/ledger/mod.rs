@@ -13,8 +13,8 @@ use rumour::internals::Removal;
 use rumour_crdt::{ActorId, Body, Dot, Entry, Stamp};
 use tokio::time::Instant;
 
-pub(crate) use self::evictions::Eviction;
 use self::evictions::Evictions;
+pub(crate) use self::evictions::{Eviction, contains};
 pub(crate) use self::lives::Origins;
 use super::{
     Broken, Checked, ContributionHistory, Face, Watch, is_collection, is_journal, is_sourced, is_unrecorded,

@@ -1,8 +1,9 @@
 //! The observer of one node incarnation. It feeds the models and the trace, and reports violations.
 
+mod copies;
 mod observer;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -48,6 +49,8 @@ pub(crate) struct Watch {
 #[derive(Debug)]
 struct Seen {
     replica: Replica,
+    /// When each key last changed.
+    stored_at: BTreeMap<Bytes, Instant>,
     ended: bool,
 }
 
@@ -59,7 +62,7 @@ impl Watch {
         ledger: Arc<Mutex<Ledger>>,
         skew_ms_max: u64,
     ) -> Self {
-        let seen = Mutex::new(Seen { replica: Replica::new(), ended: false });
+        let seen = Mutex::new(Seen { replica: Replica::new(), stored_at: BTreeMap::new(), ended: false });
         let (engine, early_ms_max) = (OnceLock::new(), Arc::default());
         let saw_all_writes = !ledger.lock().has_writes();
         Self {
@@ -153,6 +156,9 @@ impl Watch {
     /// Marks the node as stopped. Any later activity is a violation.
     pub(crate) fn end(&self) {
         self.seen.lock().ended = true;
+        let mut held = self.replica(|replica| replica.entries().clone());
+        held.retain(|key, _| self.ledger.lock().was_evicted(key));
+        held.iter().for_each(|(key, entry)| self.note_if_last_copy(key, entry));
     }
 
     /// Runs `read` on the model of this incarnation.
@@ -256,6 +262,9 @@ impl Watch {
     /// Checks a state that the node has just stored against its evictions.
     fn stored(&self, key: &[u8], before: Option<&Entry>, after: &Entry) {
         self.report(require(!after.is_delta(), "a store holds no deltas", || super::show(key)));
+        if before.is_none_or(|before| before.version() != after.version()) {
+            self.seen.lock().stored_at.insert(Bytes::copy_from_slice(key), Instant::now());
+        }
         let is_shown = self.is_owner(key) && after.kind(self.now_ms()).is_some();
         let mut ledger = self.ledger.lock();
         // A node never refuses a state that it may not evict, although `volatile-ttl` may have evicted a later one.
@@ -287,8 +296,9 @@ impl Watch {
         self.ledger.lock().unprotect(&self.label, key, Instant::now());
         if self.is_worker {
             // The copies that a worker drops must never cost the cluster a key.
-            return;
+            return self.ledger.lock().give_up(key, entry);
         }
+        self.note_if_last_copy(key, entry);
         let eviction = Eviction {
             node: self.label.clone(),
             by_owner,

@@ -85,6 +85,25 @@ impl Observer for Watch {
         self.change("an eviction", |replica, now_ms| replica.evict(key, entry, now_ms));
     }
 
+    fn purged(&self, _: &NodeId, key: &[u8], entry: &Entry) {
+        self.report(self.check_purge(key, entry));
+    }
+
+    fn reset(&self, node: &NodeId, key: &[u8], answered: &[ActorId], asked: Instant) {
+        // A recall runs in the task of its client, which outlives a simulated crash.
+        if !self.is_torn_down() && self.ledger.lock().was_evicted(key) {
+            self.world.trace().merge_into(
+                node.as_str(),
+                "reset",
+                key,
+                0,
+                &format_args!("{answered:?} have answered"),
+            );
+            self.report(self.check_reset(key, answered, asked));
+            self.ledger.lock().lose(key);
+        }
+    }
+
     fn discarded(&self, node: &NodeId, key: &[u8], entry: &Entry) {
         self.world.trace().merge_into(node.as_str(), "discard", key, entry.version(), &State(entry));
         self.report(self.ledger.lock().recognise(key, entry));
@@ -149,6 +168,10 @@ impl Observer for Watch {
         );
         if why == Removal::Released {
             self.ledger.lock().release(&self.label, key, Instant::now());
+            self.ledger.lock().give_up(key, entry);
+            if self.ledger.lock().was_evicted(key) {
+                self.note_if_last_copy(key, entry);
+            }
         }
         self.report(self.ledger.lock().remove(key, entry, why, self.clock.now_ms()));
         self.record(key, |history, site| history.remove(site, entry, why));

@@ -13,6 +13,7 @@ pub(super) mod replacement;
 pub(super) mod restart;
 pub(super) mod restart_in_outage;
 pub(super) mod scan;
+pub(super) mod silence;
 pub(super) mod slow_dials;
 pub(super) mod small_newcomer;
 pub(super) mod snapshot;

@@ -53,6 +53,9 @@ impl FaultKind {
     }
 }
 
+/// A silence this long turns evicted writes into debts, and ends before the silent node is replaced.
+const SILENCE_MS: RangeInclusive<u64> = 3_000..=10_000;
+
 /// Conditions other than ongoing faults that a fault may overlap with.
 const SLOTS_MOVE: &str = "slots move";
 const NODES_EVICT: &str = "nodes evict";
@@ -239,7 +242,11 @@ impl<'a> Scheduler<'a> {
     async fn try_begin(&mut self, fault: FaultKind, rng: &mut SmallRng) -> bool {
         let running = self.cluster.all_running();
         let Some(node) = running.choose(rng).copied() else { return false };
-        let end = Instant::now() + self.plan.fault.mul_f64(rng.random_range(0.0..1.0));
+        let mut lasting = self.plan.fault.mul_f64(rng.random_range(0.0..1.0));
+        if self.plan.full > 0 && (fault == FaultKind::Stall || fault.cuts()) && rng.random() {
+            lasting = rng.millis(SILENCE_MS);
+        }
+        let end = Instant::now() + lasting;
         let for_good = fault == FaultKind::Leave;
         // Any number of workers may fail at any time.
         let is_worker = self.cluster.is_worker(node);

@@ -13,6 +13,8 @@ use crate::table::Table;
 const HISTORY_BYTES: u64 = 40_000;
 /// Memory for the keys without an expiry, which `volatile-ttl` may not evict.
 const PERSISTENT_BYTES: u64 = 100_000;
+/// A limit that no run reaches. Unlike a node without a limit, such a node obeys purges.
+const ROOMY_BYTES: u64 = 100_000_000;
 const NEAR_BYTES: u64 = 1_000_000;
 const DISK_LATENCY_MS_MAX: u64 = 10;
 
@@ -77,12 +79,15 @@ fn limit_memory(cluster: &Cluster, plan: &SwarmPlan, keys: usize, rng: &mut Smal
     let policies = Vec::from_iter(plan.features.policies());
     world.parameter("policy", policies.first());
 
+    let mut roomy = world.rng("roomy");
     let keys_held = keys * cluster.owners() / plan.nodes;
     for (node, &policy) in (plan.nodes - plan.full..plan.nodes).zip(policies.iter().cycle()) {
         let least = eviction::limit_bytes(rng, keys_held) + HISTORY_BYTES;
         let mut bytes = least * [1, 1, 2, 4].choose(rng).unwrap_or(&1);
         if policy == EvictionPolicy::VolatileTtl {
             bytes = least + PERSISTENT_BYTES;
+        } else if node + 1 < plan.nodes && roomy.random_ratio(1, 3) {
+            bytes = ROOMY_BYTES;
         }
         cluster.limit_memory(node, MemoryLimit { bytes: Some(bytes), policy });
     }

@@ -142,13 +142,8 @@ async fn prepare(
             }
             Intent::Read
         }
-        // For these two, an owner other than a deciding primary treats a key that it has evicted as absent.
+        // A delete needs no state, so a key that this owner has evicted counts as absent.
         Call::Update(Update::Delete) => Intent::Read,
-        Call::Update(Update::Set(set))
-            if set.if_exists == Some(false) && !role.is_primary() && !engine.lacks(key, Access::Read) =>
-        {
-            Intent::Read
-        }
         Call::Turn(_, TurnStep::Release) => return Ok(Some(PinGuard::none())),
         Call::Update(_) | Call::Turn(..) => Intent::Write,
     };

@@ -158,7 +158,7 @@ async fn dropping_one_guard_keeps_the_recall_result_for_another() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn read_delete_and_nx_of_evicted_key_contact_no_peer() {
+async fn read_and_delete_of_evicted_key_contact_no_peer_but_nx_needs_a_recall() {
     let (small, _) = pair();
     let here = small.engine();
     for key in [b"read", b"gone", b"lock"] {
@@ -173,7 +173,7 @@ async fn read_delete_and_nx_of_evicted_key_contact_no_peer() {
     assert_eq!(here.delete(b"gone"), Ok(false));
     assert!(small.store.version(b"gone").is_some(), "other owners may hold it, so a tombstone is written");
     let if_absent = SetOptions { condition: crate::engine::Condition::IfAbsent, ..SetOptions::default() };
-    assert_eq!(here.set(b"lock", "mine".into(), if_absent), Ok(true));
+    assert_eq!(here.set(b"lock", "mine".into(), if_absent), Err(CacheError::Evicted));
 }
 
 #[test]

@@ -34,7 +34,6 @@ impl Command {
             deletes: false,
             asks_owners: None,
             blind_write: None,
-            if_absent: None,
             extra_key_positions: None,
             reads_before: None,
             key_use: None,
@@ -120,12 +119,6 @@ impl Command {
     /// Marks the command as executed immediately even in an open transaction.
     pub(crate) const fn never_queued(mut self) -> Self {
         self.never_queued = true;
-        self
-    }
-
-    /// Sets the test for requests that write only absent keys.
-    pub(crate) const fn if_absent(mut self, is_if_absent: fn(Args<'_>) -> bool) -> Self {
-        self.if_absent = Some(is_if_absent);
         self
     }
 

@@ -109,8 +109,6 @@ pub(crate) struct Command {
     /// Tests whether a request is a blind write, which does not depend on the current values of its keys.
     /// `None` means never.
     blind_write: Option<fn(Args<'_>) -> bool>,
-    /// Tests whether a request writes only keys that are absent.
-    if_absent: Option<fn(Args<'_>) -> bool>,
     /// Returns the positions of additional keys in a request, if the command has any.
     extra_key_positions: Option<fn(Args<'_>) -> Range<usize>>,
     /// Returns how many keys a request reads before it writes. `None` means zero.
@@ -222,12 +220,6 @@ impl Command {
     #[inline]
     pub(crate) fn may_delete_absent(&self) -> bool {
         self.deletes || self.stores_result || self.asks_owners.is_some()
-    }
-
-    /// Returns whether a request writes only keys that are absent. Unless the request is routed, an owner
-    /// treats a key that it has evicted as absent.
-    pub(crate) fn is_if_absent(&self, args: Args<'_>) -> bool {
-        self.if_absent.is_some_and(|is_if_absent| is_if_absent(args))
     }
 
     /// Returns whether a request is a write that does not depend on the current values of its keys.

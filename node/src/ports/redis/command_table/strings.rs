@@ -2,7 +2,6 @@
 
 use super::common::{ALL_SUCCEED, MULTI_SHARD, has_expiry_option, has_option, one_key};
 use super::cost;
-use crate::engine::Condition;
 use crate::ports::redis::command::category::STRING;
 use crate::ports::redis::command::flag::{
     DENYOOM, FAST, KEYS_HAVE_VALUES, MOVABLE_KEYS, NO_MULTI, READONLY, WRITE,
@@ -133,7 +132,6 @@ pub(super) static COMMANDS: &[Command] = &[
         .tips(&[MULTI_SHARD, ALL_SUCCEED])
         .exclusive()
         .blind_write(|args| set::msetex_has(args, |it| !it.depends()))
-        .if_absent(|args| set::msetex_has(args, |it| it.condition == Condition::IfAbsent))
         .decides_if(|args| set::msetex_has(args, Options::depends))
         .keeps_expiry(|args| set::msetex_has(args, |it| it.keep_ttl))
         .sets_expiry(|args| set::msetex_has(args, Options::sets_expiry))
@@ -143,7 +141,6 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc(GROUP, "1.0.1", cost::VALUES, "Writes several strings unless one of the keys exists.")
         .keys(Keys::PAIRS)
         .tips(&[MULTI_SHARD, "response_policy:agg_min"])
-        .if_absent(|_| true)
         .exclusive()
         .decides()
         .event(|_, _| "set")
@@ -170,7 +167,6 @@ pub(super) static COMMANDS: &[Command] = &[
     one_key("set", -3, WRITE | DENYOOM, STRING)
         .doc(GROUP, "1.0.0", cost::VALUE, "Writes a string, replacing a value of any type.")
         .blind_write(set::is_blind_set)
-        .if_absent(set::sets_if_absent)
         .reads_before(|_, args| usize::from(args.from(3).any(|option| option.eq_ignore_ascii_case(b"get"))))
         .key_use(|args, _| KeyUse::written(has_option(args, 3, &["get", "ifeq", "ifne"])))
         .decides_if(|args| !set::is_blind_set(args))
@@ -187,7 +183,6 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(|session, args, reply| set::set_with_ttl(session, args, reply, TimeUnit::SECONDS, "setex")),
     one_key("setnx", 3, WRITE | DENYOOM | FAST, STRING)
         .doc(GROUP, "1.0.0", cost::VALUE, "Writes a string unless the key exists.")
-        .if_absent(|_| true)
         .decides()
         .event(|_, _| "set")
         .run(set::setnx),

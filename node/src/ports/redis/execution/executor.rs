@@ -113,17 +113,14 @@ impl Executor {
     #[inline(never)]
     fn pin_keys(&self, command: &Command, args: Args<'_>) -> (PinGuard, bool) {
         let engine = &self.session.engine;
-        let depends = |command: &Command, args: Args<'_>| {
-            command.is_update(args) && (self.session.is_routed || !command.is_if_absent(args))
-        };
         match self.transaction.open() {
             Some(open) if command.is(Control::Exec) => {
                 let queued = open.queued().filter(|Queued { command, args }| {
-                    depends(command, args.args()) || command.read_intent() == Intent::ReadCollection
+                    command.is_update(args.args()) || command.read_intent() == Intent::ReadCollection
                 });
                 engine.pin_for_steps(queued.flat_map(|queued| queued.command.key_args(queued.args.args())))
             }
-            None if depends(command, args) => engine.pin_for_steps(command.key_args(args)),
+            None if command.is_update(args) => engine.pin_for_steps(command.key_args(args)),
             _ => engine.pin_for_steps(std::iter::empty()),
         }
     }

@@ -146,8 +146,7 @@ impl PendingRequest {
                 keys.extend(command.key_args(args));
                 level = level.max(level_of(command, args));
             }
-            let is_local = || command.key_args(args).all(|key| !engine.lacks(key, Access::Read));
-            if command.is_update(args) && (session.is_routed || !(command.is_if_absent(args) && is_local())) {
+            if command.is_update(args) {
                 depending.extend(command.key_args(args));
             }
         };
@@ -319,9 +318,7 @@ fn batchable(args: Args<'_>) -> Option<(&'static Command, Batchable)> {
     let kind = match () {
         () if command.has(flag::READONLY) => Batchable::Read,
         () if command.is_blind_write(args) => Batchable::BlindWrite,
-        () if command.keys == Keys::ONE && command.is_update(args) && !command.is_if_absent(args) => {
-            Batchable::Update
-        }
+        () if command.keys == Keys::ONE && command.is_update(args) => Batchable::Update,
         () => return None,
     };
     Some((command, kind))

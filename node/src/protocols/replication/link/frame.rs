@@ -370,7 +370,7 @@ impl<'a> Builder<'a> {
 
     /// Returns whether a logged key that is absent may have been evicted.
     fn may_be_lost(&self, key: &[u8]) -> bool {
-        self.replica.store.has_evicted_keys() && self.replica.store.may_have_evicted_since(key, Hlc::ZERO)
+        self.replica.store.may_have_evicted_since(key, Hlc::ZERO)
     }
 
     fn add_deltas(&mut self, segment: &Segment, key: &[u8], joined: Stale, has_units: bool) {

@@ -1,9 +1,9 @@
 //! Decides whether a peer's copy of a key contains every write to that key that some node has evicted.
 
-use rumour_crdt::{ActorId, Hlc};
+use rumour_crdt::{ActorId, Entry, Hlc};
 use serde::{Deserialize, Serialize};
 
-use super::key_filter::EvictedWrite;
+use super::evicted_write::EvictedWrite;
 
 /// An evicted write that a copy of its key may lack.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +47,10 @@ pub(crate) enum RecallVerdict {
     /// No owner that answered holds the key, but a stale copy may be on an owner that did not answer, or in
     /// flight.
     StaleElsewhere,
-    /// All copies may be stale. Confirmations in flight can change that.
+    /// No write is known to be missing from the copies, but their owners cannot vouch for them yet. They must not be
+    /// replaced.
+    Unproven,
+    /// The copies lack an evicted write, or await a purge. Writes and confirmations in flight can change that.
     Stale,
     /// Like `Stale`, but only a sync session can change that, which takes seconds and usually purges the copies.
     Overdue,
@@ -56,7 +59,7 @@ pub(crate) enum RecallVerdict {
 impl RecallVerdict {
     /// Returns whether there are copies that may be stale.
     pub(crate) fn is_stale(self) -> bool {
-        matches!(self, Self::Stale | Self::Overdue)
+        matches!(self, Self::Unproven | Self::Stale | Self::Overdue)
     }
 }
 
@@ -65,7 +68,21 @@ impl Doubt {
         Self { write, lacking, settled, is_delta: false }
     }
 
-    /// Whether the merge of these copies, which has this epoch, contains or replaces the write.
+    /// Returns whether this doubt, if it is unresolved, is a reason to give up these copies: it names a write that they
+    /// lack, or a purge will drop them.
+    pub(crate) fn condemns(&self, copies: &[OwnerCopy]) -> bool {
+        self.write.writes.epoch().is_some() || copies.iter().all(|copy| self.lacking.contains(&copy.owner))
+    }
+
+    /// Drops the doubts whose writes a whole state provably has. That can take time linear in its size, so first drop
+    /// those that are [resolved](Self::is_resolved) without it.
+    pub(crate) fn resolve_by_state(doubts: &mut Vec<Self>, state: &Entry) {
+        let has_writes = state.write_test();
+        doubts.retain(|doubt| !has_writes(&doubt.write.writes));
+    }
+
+    /// Whether the epoch of the merge of these copies, their versions or their owners' confirmations show that it
+    /// contains or replaces the write.
     pub(crate) fn is_resolved(&self, epoch: Hlc, copies: &[OwnerCopy]) -> bool {
         copies.iter().any(|copy| {
             !self.write.may_be_missing_from(epoch, copy.version)
@@ -76,12 +93,15 @@ impl Doubt {
 
 #[cfg(test)]
 mod tests {
+    use rumour_crdt::WriteSet;
+
     use super::*;
 
     #[test]
     fn copy_resolves_a_doubt_by_its_epoch_its_version_or_a_confirmation() {
         let (at, [lacking, other]) = (Hlc::from_bits, [1, 2].map(ActorId::new));
-        let doubt = Doubt::new(EvictedWrite { time: at(10), version: 7 }, vec![lacking], at(20));
+        let doubt =
+            Doubt::new(EvictedWrite { time: at(10), writes: WriteSet::of_version(7) }, vec![lacking], at(20));
         for (epoch, owner, read, version, is_resolved) in [
             (10, lacking, 21, 1, false),
             (11, lacking, 0, 1, true),

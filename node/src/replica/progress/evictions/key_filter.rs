@@ -1,27 +1,24 @@
 //! A bounded set of evicted keys: exact while it is small, and a Bloom filter afterwards.
+//!
+//! Counters and collections stay exact beside the filter, so that a flood of values does not cost those in use.
 
 use bytes::Bytes;
 use rumour_crdt::Hlc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::evicted_write::EvictedWrite;
 use super::write_table::WriteTable;
 
-/// An exact set of this size takes about half the memory of the filter.
+/// An exact set of this size takes about as much memory as the filter.
 const EXACT_LIMIT: usize = if cfg!(test) { 256 } else { 65_536 };
+/// Maximum memory for listed writes. A list takes over 128 bytes, so these keys alone never fill the exact set.
+const LISTED_BYTES_LIMIT: usize = 128 * EXACT_LIMIT;
 /// With three probes, one million keys give 0.06 % false positives and three million 1.3 %.
 const FILTER_BYTES: usize = 4 << 20;
 const PROBES: u64 = 3;
-/// A set with this many keys counts as large, because sending it takes several datagrams.
+/// A set with this many keys, or bytes of listed writes, counts as large, because sending it takes several datagrams.
 const LARGE_KEYS_MIN: usize = 200;
-
-/// The write of a key that was evicted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct EvictedWrite {
-    /// The time of the write. A copy of a later epoch has replaced it.
-    pub(crate) time: Hlc,
-    /// The version of the evicted entry, or 0 if it is unknown. A copy of this version contains the write.
-    pub(crate) version: u64,
-}
+const LARGE_LISTED_BYTES_MIN: usize = 16 * 1024;
 
 /// Keys by their hashes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -34,52 +31,41 @@ pub(crate) struct KeyHashFilter {
     until: Hlc,
 }
 
-impl EvictedWrite {
-    /// Whether a copy of this epoch and version may lack the write.
-    pub(crate) fn may_be_missing_from(self, epoch: Hlc, version: u64) -> bool {
-        epoch <= self.time && version != self.version
-    }
-
-    /// Returns a write that represents both. The version is kept only if it is equal, because neither evicted
-    /// state need contain the other.
-    pub(crate) fn merged(self, other: Self) -> Self {
-        let version = if self.version == other.version { self.version } else { 0 };
-        Self { time: self.time.max(other.time), version }
-    }
-}
-
 impl KeyHashFilter {
-    pub(crate) fn insert(&mut self, hash: u64, write: EvictedWrite) {
-        if self.bits.is_empty() {
-            self.exact.merge(hash, write);
-            if self.exact.len() > EXACT_LIMIT {
-                self.convert_to_filter();
-            }
-        } else {
+    pub(crate) fn insert(&mut self, hash: u64, write: &EvictedWrite) {
+        let has_room = self.exact.listed_bytes() + write.writes.heap_bytes() <= LISTED_BYTES_LIMIT;
+        if write.is_listed() && !has_room {
+            return self.insert(hash, &write.by_version());
+        }
+        if !self.bits.is_empty() && !write.is_listed() && self.exact.get(hash).is_none() {
             self.until = self.until.max(write.time);
-            probes(hash).for_each(|(byte, bit)| self.bits[byte] |= bit);
+            return probes(hash).for_each(|(byte, bit)| self.bits[byte] |= bit);
+        }
+        self.exact.merge(hash, write);
+        if self.exact.len() > EXACT_LIMIT {
+            self.convert_to_filter();
         }
     }
 
-    /// The latest write of this key that may be in the set.
+    /// The writes to this key that may be in the set.
     pub(crate) fn get(&self, hash: u64) -> Option<EvictedWrite> {
-        if self.bits.is_empty() {
-            return self.exact.get(hash);
+        let mut found = self.exact.get(hash).cloned();
+        if !self.bits.is_empty() && probes(hash).all(|(byte, bit)| self.bits[byte] & bit != 0) {
+            let filtered = EvictedWrite::until(self.until);
+            found.get_or_insert_with(|| filtered.clone()).merge(&filtered);
         }
-        let is_set = probes(hash).all(|(byte, bit)| self.bits[byte] & bit != 0);
-        is_set.then_some(EvictedWrite { time: self.until, version: 0 })
+        found
     }
 
     /// Returns whether this set doubts every copy that `other` doubts.
     pub(crate) fn includes(&self, other: &Self) -> bool {
-        if other.bits.is_empty() {
-            let mut writes = other.exact.iter();
-            return writes.all(|(hash, write)| self.get(hash).is_some_and(|own| own.merged(write) == own));
-        }
-        !self.bits.is_empty()
-            && self.until >= other.until
-            // A loop without an early exit is vectorised.
-            && self.bits.iter().zip(&other.bits).fold(0, |missing, (own, other)| missing | other & !own) == 0
+        let has_filtered_keys = other.bits.is_empty()
+            || !self.bits.is_empty()
+                && self.until >= other.until
+                // A loop without an early exit is vectorised.
+                && self.bits.iter().zip(&other.bits).fold(0, |missing, (own, other)| missing | other & !own) == 0;
+        has_filtered_keys
+            && other.exact.iter().all(|(hash, write)| self.get(hash).is_some_and(|own| own.includes(write)))
     }
 
     pub(crate) fn merge(&mut self, other: &Self) {
@@ -88,11 +74,18 @@ impl KeyHashFilter {
             self.until = self.until.max(other.until);
             self.bits.iter_mut().zip(&other.bits).for_each(|(own, other)| *own |= other);
         }
-        other.exact.iter().for_each(|(hash, write)| self.insert(hash, write));
+        for (hash, write) in other.exact.iter() {
+            // A repeated write must not be taken for one that needs more room.
+            if !self.exact.get(hash).is_some_and(|own| own.includes(write)) {
+                self.insert(hash, write);
+            }
+        }
     }
 
     pub(crate) fn is_large(&self) -> bool {
-        !self.bits.is_empty() || self.exact.len() >= LARGE_KEYS_MIN
+        !self.bits.is_empty()
+            || self.exact.len() >= LARGE_KEYS_MIN
+            || self.exact.listed_bytes() >= LARGE_LISTED_BYTES_MIN
     }
 
     /// Whether a filter that a peer sent can be used.
@@ -100,9 +93,13 @@ impl KeyHashFilter {
         [0, FILTER_BYTES].contains(&self.bits.len()) && self.exact.len() <= EXACT_LIMIT
     }
 
+    pub(super) fn take_exact(&mut self) -> WriteTable {
+        std::mem::take(&mut self.exact)
+    }
+
     fn convert_to_filter(&mut self) {
         self.bits.resize(FILTER_BYTES, 0);
-        std::mem::take(&mut self.exact).iter().for_each(|(hash, write)| self.insert(hash, write));
+        self.take_exact().iter().for_each(|(hash, write)| self.insert(hash, write));
     }
 }
 
@@ -125,6 +122,7 @@ fn probes(hash: u64) -> impl Iterator<Item = (usize, u8)> {
 
 #[cfg(test)]
 mod tests {
+    use rumour_crdt::{ActorId, Amount, Data, Entry, Kind, Minter, Origin, Stamp, WriteSet};
     use rumour_transport::codec;
     use xxhash_rust::xxh3::xxh3_64;
 
@@ -134,9 +132,27 @@ mod tests {
         xxh3_64(&key.to_le_bytes())
     }
 
+    fn write(time: u64) -> EvictedWrite {
+        EvictedWrite { time: Hlc::from_bits(time), writes: WriteSet::of_version(7) }
+    }
+
+    /// Returns the states of a counter after each of its increments.
+    fn counter(increments: u64) -> Vec<Entry> {
+        let mut minter = Minter::new(ActorId::new(1));
+        let mut entry = Entry::grounded(None, Kind::String, Stamp::ZERO);
+        let increment = |now_ms| {
+            let origin = Origin { stamp: minter.mint(now_ms, None), unbroken_since: 0 };
+            if let Some(Data::Counter(counter)) = entry.contents_mut().map(|it| it.data_mut(origin.stamp)) {
+                counter.add(Amount::Integer(1), origin);
+            }
+            entry.clone()
+        };
+        (1..=increments).map(increment).collect()
+    }
+
     fn filter_of(keys: std::ops::Range<u64>) -> KeyHashFilter {
         let mut filter = KeyHashFilter::default();
-        keys.for_each(|key| filter.insert(hash(key), EvictedWrite { time: Hlc::from_bits(key), version: 7 }));
+        keys.for_each(|key| filter.insert(hash(key), &write(key)));
         filter
     }
 
@@ -173,11 +189,34 @@ mod tests {
     }
 
     #[test]
+    fn counter_stays_exact_in_a_flood_of_values() {
+        let (states, key) = (counter(3), hash(1 << 40));
+        let mut filter = KeyHashFilter::default();
+        filter.insert(key, &EvictedWrite::of(&states[0]));
+        filter.merge(&filter_of(0..5_000));
+        filter.insert(key, &EvictedWrite::of(&states[1]));
+
+        let write = filter.get(key).unwrap();
+        assert_eq!(Vec::from_iter(states.iter().map(|state| write.is_within(state))), [false, true, true]);
+    }
+
+    #[test]
+    fn counters_beyond_the_limit_are_doubted_without_their_lists() {
+        let states = counter(2);
+        let mut filter = KeyHashFilter::default();
+        (0..1_000).for_each(|key| filter.insert(hash(key), &EvictedWrite::of(&states[0])));
+
+        let spares = |key| filter.get(hash(key)).unwrap().is_within(&states[1]);
+        assert!(spares(0) && !spares(999) && (0..1_000).all(|key| filter.get(hash(key)).is_some()));
+        assert!(filter.exact.listed_bytes() <= LISTED_BYTES_LIMIT && filter.is_well_formed());
+    }
+
+    #[test]
     fn set_includes_only_its_own_keys_and_times_in_either_form() {
         let set = |keys: u64, time: u64| {
             let mut set = KeyHashFilter::default();
             for key in 0..keys {
-                set.insert(key << 8, EvictedWrite { time: Hlc::from_bits(time), version: 0 });
+                set.insert(key << 8, &EvictedWrite::until(Hlc::from_bits(time)));
             }
             set
         };

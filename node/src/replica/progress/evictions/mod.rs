@@ -5,8 +5,10 @@
 
 pub(super) mod debts;
 pub(super) mod doubt;
-pub(super) mod key_filter;
+pub(super) mod evicted_write;
+mod key_filter;
 pub(super) mod recent;
+mod version_6;
 mod write_table;
 
 use std::sync::Arc;

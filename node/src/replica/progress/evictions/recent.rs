@@ -6,7 +6,7 @@ use rumour_crdt::{ActorId, Hlc};
 
 use super::debts::Debts;
 use super::doubt::Doubt;
-use super::key_filter::EvictedWrite;
+use super::evicted_write::EvictedWrite;
 use crate::cluster::slot::SLOTS_PER_SHARD;
 use crate::replica::progress::confirmations::Confirmations;
 
@@ -15,14 +15,14 @@ const PATIENCE_MS: u64 = 2_000;
 /// How long a confirmed write is remembered. A copy that takes longer to arrive is checked against the
 /// shard-wide `forgotten` time.
 const RETENTION_MS: u64 = 1_000;
-/// Limits the eviction records of all 256 shards to 16 MB in total.
-const WAITING_LIMIT: usize = 1024;
+/// Limits the eviction records of all 256 shards to 30 MB in total.
+const WAITING_BYTES_LIMIT: usize = 1024 * size_of::<Eviction>();
 const SETTLED_LIMIT: usize = 256;
 /// Number of recent evictions that are searched for an eviction of the same key to merge with.
 const COALESCED: usize = 4;
 
 /// One writer's latest write in an evicted entry.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 struct Eviction {
     hash: u64,
     writer: ActorId,
@@ -32,6 +32,12 @@ struct Eviction {
     at: Hlc,
     slot: u16,
     loss: Loss,
+}
+
+impl Eviction {
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + self.write.writes.heap_bytes()
+    }
 }
 
 /// How a write has left the store, or was kept out of it.
@@ -63,7 +69,7 @@ pub(crate) struct RecentEvictions {
 #[derive(Debug, Default)]
 struct Queue {
     items: VecDeque<Eviction>,
-    /// The tag of each item. A lookup reads these instead of the items, which take thirty times the memory.
+    /// The tag of each item. A lookup reads these instead of the items, which take forty times the memory.
     tags: VecDeque<u16>,
 }
 
@@ -87,15 +93,19 @@ impl Queue {
         });
     }
 
-    /// Leaves one record for each writer's parked writes to a key. Returns the number of those records.
-    fn merge_parked(&mut self) -> usize {
+    fn bytes(&self, counts: impl Fn(&Eviction) -> bool) -> usize {
+        self.items.iter().filter(|one| counts(one)).map(Eviction::bytes).sum()
+    }
+
+    /// Leaves one record for each writer's parked writes to a key.
+    fn merge_parked(&mut self) {
         let mut merged = BTreeMap::new();
         for one in self.items.iter().filter(|one| one.loss.is_parked) {
-            let (write, is_foreign) = merged.entry((one.hash, one.writer)).or_insert((one.write, true));
-            *write = write.merged(one.write);
+            let (write, is_foreign) =
+                merged.entry((one.hash, one.writer)).or_insert_with(|| (one.write.clone(), true));
+            write.merge(&one.write);
             *is_foreign &= one.loss.is_foreign;
         }
-        let count = merged.len();
         self.retain(|one| {
             if !one.loss.is_parked {
                 return true;
@@ -106,7 +116,6 @@ impl Queue {
             one.write = write;
             true
         });
-        count
     }
 
     /// Returns the evictions of one key.
@@ -165,7 +174,7 @@ impl RecentEvictions {
             .find(|one| (one.hash, one.writer, one.loss.is_parked) == (hash, writer, loss.is_parked))
         {
             Some(earlier) => {
-                earlier.write = earlier.write.merged(write);
+                earlier.write.merge(&write);
                 earlier.loss.is_delta &= loss.is_delta;
                 earlier.loss.is_foreign &= loss.is_foreign;
                 earlier.loss.newest = earlier.loss.newest.max(loss.newest);
@@ -217,9 +226,13 @@ impl RecentEvictions {
     pub(crate) fn review(&mut self, review: &mut Review<'_>) {
         let clock = review.clock;
         // A few busy keys can fill the queue during a long move. Their debts would reset them, so they give way last.
-        let parked = if self.waiting.items.len() > WAITING_LIMIT { self.waiting.merge_parked() } else { 0 };
-        let mut parked_excess = parked.saturating_sub(WAITING_LIMIT);
-        let mut other_excess = self.waiting.items.len().saturating_sub(WAITING_LIMIT + parked_excess);
+        if self.waiting.bytes(|_| true) > WAITING_BYTES_LIMIT {
+            self.waiting.merge_parked();
+        }
+        let mut parked_excess =
+            self.waiting.bytes(|one| one.loss.is_parked).saturating_sub(WAITING_BYTES_LIMIT);
+        let mut other_excess =
+            self.waiting.bytes(|_| true).saturating_sub(WAITING_BYTES_LIMIT + parked_excess);
         self.waiting.retain(|eviction| {
             if eviction.at == Hlc::ZERO {
                 eviction.at = clock;
@@ -231,12 +244,14 @@ impl RecentEvictions {
             let excess = if eviction.loss.is_parked { &mut parked_excess } else { &mut other_excess };
             let is_overdue = *excess > 0 || clock.millis() >= eviction.at.millis() + PATIENCE_MS;
             let is_deferred = *excess == 0 && review.may_defer(eviction);
-            *excess = excess.saturating_sub(1);
+            *excess = excess.saturating_sub(eviction.bytes());
             let waits = review.must_wait(eviction, is_overdue, is_deferred);
             if !waits {
                 // The write may have arrived after the review read the clock. Only a copy that was read after
                 // the write contains it.
-                self.settled.push(Eviction { at: clock.max(eviction.write.time), ..*eviction });
+                let at = clock.max(eviction.write.time);
+                // Every such copy resolves the doubt, so the list of the writes can go.
+                self.settled.push(Eviction { at, write: eviction.write.by_version(), ..*eviction });
             }
             waits
         });
@@ -255,17 +270,20 @@ impl RecentEvictions {
 
     /// Returns the reasons, other than debts, why copies of a key may be stale.
     pub(crate) fn doubts(&self, slot: usize, hash: u64, confirmations: &Confirmations) -> Vec<Doubt> {
-        let write = EvictedWrite { time: self.horizon(slot), version: 0 };
+        let write = EvictedWrite::until(self.horizon(slot));
         let mut doubts =
             vec![Doubt::new(write, Vec::new(), self.forgotten.max(confirmations.floor_adopted()))];
         for one in self.settled.of(hash) {
-            doubts.push(Doubt { is_delta: one.loss.is_delta, ..Doubt::new(one.write, Vec::new(), one.at) });
+            doubts.push(Doubt {
+                is_delta: one.loss.is_delta,
+                ..Doubt::new(one.write.clone(), Vec::new(), one.at)
+            });
         }
         for one in self.waiting.of(hash) {
             let lacking = confirmations.lacking(one.slot, one.writer, one.write.time).collect();
             // Even the writer's copies contain the write only if they were read after it.
             let settled = confirmations.updated().max(one.write.time);
-            doubts.push(Doubt { write: one.write, lacking, settled, is_delta: one.loss.is_delta });
+            doubts.push(Doubt { write: one.write.clone(), lacking, settled, is_delta: one.loss.is_delta });
         }
         doubts
     }
@@ -292,7 +310,7 @@ fn tag(hash: u64) -> u16 {
 impl Review<'_> {
     /// Returns whether a write may wait for its confirmations without a time limit, because its writer answers for it.
     fn may_defer(&self, eviction: &Eviction) -> bool {
-        let Eviction { writer, write, slot, loss, .. } = *eviction;
+        let Eviction { writer, ref write, slot, loss, .. } = *eviction;
         if loss.is_parked {
             return self.confirmations.answers_for_writes(writer);
         }
@@ -308,7 +326,7 @@ impl Review<'_> {
     /// Records the debts that an eviction has caused so far. Returns whether some owner may still confirm the
     /// write in time.
     fn must_wait(&mut self, eviction: &Eviction, is_overdue: bool, is_deferred: bool) -> bool {
-        let Eviction { hash, writer, write, at, slot, loss } = *eviction;
+        let Eviction { hash, writer, ref write, at, slot, loss } = *eviction;
         let index = self.writers.iter().position(|(known, ..)| *known == writer).unwrap_or_else(|| {
             self.writers.push((writer, self.confirmations.confirmed_by_all_until(writer), false));
             self.writers.len() - 1
@@ -341,6 +359,8 @@ impl Review<'_> {
 
 #[cfg(test)]
 mod tests {
+    use rumour_crdt::WriteSet;
+
     use super::*;
     use crate::replica::progress::confirmations::Confirmed;
     use crate::replica::progress::evidence::OwnerView;
@@ -349,7 +369,11 @@ mod tests {
     const OWNER: ActorId = ActorId::new(2);
     const SLOT: usize = 3;
     const HASH: u64 = 77;
-    const WRITE: EvictedWrite = EvictedWrite { time: Hlc::from_parts(900, 0), version: 1 };
+    const WRITTEN: Hlc = Hlc::from_parts(900, 0);
+
+    fn write(time: Hlc, version: u64) -> EvictedWrite {
+        EvictedWrite { time, writes: WriteSet::of_version(version) }
+    }
 
     /// A shard that has evicted a write of this node, which the other owner has not confirmed.
     struct Evicted {
@@ -362,8 +386,8 @@ mod tests {
         fn new(is_connected: bool) -> Self {
             let (mut recent, mut confirmations) = (RecentEvictions::default(), Confirmations::new(ME));
             confirmations.track(&[OwnerView { actor: OWNER, is_connected }], Hlc::from_bits(1));
-            recent.raise_horizon(SLOT, WRITE.time);
-            recent.push(SLOT, HASH, ME, WRITE, Loss::default());
+            recent.raise_horizon(SLOT, WRITTEN);
+            recent.push(SLOT, HASH, ME, write(WRITTEN, 1), Loss::default());
             Self { recent, confirmations, debts: Debts::new(ME) }
         }
 
@@ -406,12 +430,12 @@ mod tests {
     #[test]
     fn confirmed_write_is_remembered_by_its_key_and_later_for_the_whole_shard() {
         let (mut evicted, before) = (Evicted::new(true), Hlc::from_parts(899, 0));
-        evicted.confirmations.report(ME, &Confirmed([(OWNER, WRITE.time)].into()), WRITE.time);
+        evicted.confirmations.report(ME, &Confirmed([(OWNER, WRITTEN)].into()), WRITTEN);
         for (now_ms, is_forgotten) in
             [(1_000, false), (999 + RETENTION_MS, false), (1_000 + RETENTION_MS, true)]
         {
             assert_eq!(evicted.review(now_ms, None), (false, false));
-            let asked = [(SLOT, HASH, before), (SLOT, HASH, WRITE.time), (SLOT, 78, before), (4, 78, before)];
+            let asked = [(SLOT, HASH, before), (SLOT, HASH, WRITTEN), (SLOT, 78, before), (4, 78, before)];
             let answers =
                 asked.map(|(slot, hash, time)| evicted.recent.may_have_evicted_after(slot, hash, time));
             assert_eq!(answers, [true, false, is_forgotten, false], "at {now_ms} ms");
@@ -424,14 +448,14 @@ mod tests {
     #[test]
     fn evictions_of_a_key_are_merged_until_they_are_reviewed() {
         let mut evicted = Evicted::new(true);
-        let later = EvictedWrite { time: Hlc::from_parts(950, 0), version: 2 };
+        let later = write(Hlc::from_parts(950, 0), 2);
         let delta = Loss { is_delta: true, ..Loss::default() };
-        evicted.recent.push(SLOT, HASH, ME, later, delta);
+        evicted.recent.push(SLOT, HASH, ME, later.clone(), delta);
         evicted.review(1_000, None);
-        evicted.recent.push(SLOT, HASH, ME, later, delta);
+        evicted.recent.push(SLOT, HASH, ME, later.clone(), delta);
         let doubts = evicted.recent.doubts(SLOT, HASH, &evicted.confirmations);
-        let waiting = Vec::from_iter(doubts[1..].iter().map(|doubt| (doubt.write, doubt.is_delta)));
-        assert_eq!(waiting, [(EvictedWrite { version: 0, ..later }, false), (later, true)]);
+        let waiting = Vec::from_iter(doubts[1..].iter().map(|doubt| (doubt.write.clone(), doubt.is_delta)));
+        assert_eq!(waiting, [(EvictedWrite::until(later.time), false), (later, true)]);
     }
 
     #[test]
@@ -441,7 +465,7 @@ mod tests {
         let mut recent = RecentEvictions::default();
         for hash in 1..2_000 {
             let clock = Hlc::from_parts(hash * 100, 0);
-            recent.push(0, hash, actor, EvictedWrite { time: clock, version: 1 }, Loss::default());
+            recent.push(0, hash, actor, write(clock, 1), Loss::default());
             let writers = &mut Vec::new();
             recent.review(&mut Review {
                 confirmations: &confirmations,

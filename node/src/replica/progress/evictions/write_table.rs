@@ -6,21 +6,16 @@ use std::hash::{Hash, Hasher};
 
 use hashbrown::HashTable;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use xxhash_rust::xxh3::xxh3_128;
+use xxhash_rust::xxh3::Xxh3Default;
 
-use super::key_filter::EvictedWrite;
+use super::evicted_write::EvictedWrite;
 
 /// A hash table. Key hashes are keyed and uniform, so they are not hashed again. It is encoded like a map, in
 /// an order that depends only on its insertions.
 #[derive(Debug, Clone, Default)]
 pub(super) struct WriteTable {
     writes: HashTable<(u64, EvictedWrite)>,
-    /// The sum of the entries' checksums, which does not depend on their order.
-    checksum: u128,
-}
-
-fn checksum_of(hash: u64, write: EvictedWrite) -> u128 {
-    xxh3_128([hash, write.time.bits(), write.version].map(u64::to_le_bytes).as_flattened())
+    listed_bytes: usize,
 }
 
 impl WriteTable {
@@ -28,26 +23,28 @@ impl WriteTable {
         self.writes.len()
     }
 
-    pub(super) fn get(&self, hash: u64) -> Option<EvictedWrite> {
-        self.writes.find(hash, |(other, _)| *other == hash).map(|(_, write)| *write)
+    /// Returns the memory that the listed writes take.
+    pub(super) fn listed_bytes(&self) -> usize {
+        self.listed_bytes
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (u64, EvictedWrite)> {
-        self.writes.iter().copied()
+    pub(super) fn get(&self, hash: u64) -> Option<&EvictedWrite> {
+        self.writes.find(hash, |(other, _)| *other == hash).map(|(_, write)| write)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (u64, &EvictedWrite)> {
+        self.writes.iter().map(|(hash, write)| (*hash, write))
     }
 
     /// Adds a write, or merges it with the known write of its key.
-    pub(super) fn merge(&mut self, hash: u64, write: EvictedWrite) {
-        let Some((_, known)) = self.writes.find_mut(hash, |(other, _)| *other == hash) else {
-            self.writes.insert_unique(hash, (hash, write), |(hash, _)| *hash);
-            self.checksum = self.checksum.wrapping_add(checksum_of(hash, write));
-            return;
-        };
-        let merged = known.merged(write);
-        if merged != *known {
-            let others = self.checksum.wrapping_sub(checksum_of(hash, *known));
-            self.checksum = others.wrapping_add(checksum_of(hash, merged));
-            *known = merged;
+    pub(super) fn merge(&mut self, hash: u64, write: &EvictedWrite) {
+        if let Some((_, known)) = self.writes.find_mut(hash, |(other, _)| *other == hash) {
+            self.listed_bytes -= known.writes.heap_bytes();
+            known.merge(write);
+            self.listed_bytes += known.writes.heap_bytes();
+        } else {
+            self.writes.insert_unique(hash, (hash, write.clone()), |(hash, _)| *hash);
+            self.listed_bytes += write.writes.heap_bytes();
         }
     }
 }
@@ -61,8 +58,16 @@ impl PartialEq for WriteTable {
 impl Eq for WriteTable {}
 
 impl Hash for WriteTable {
+    /// Sums the entries' checksums, so that their order does not matter.
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.checksum.hash(hasher);
+        let mut of_entry = Xxh3Default::new();
+        let mut sum = 0_u128;
+        for entry in &self.writes {
+            of_entry.reset();
+            entry.hash(&mut of_entry);
+            sum = sum.wrapping_add(of_entry.digest128());
+        }
+        sum.hash(hasher);
     }
 }
 
@@ -75,8 +80,8 @@ impl Serialize for WriteTable {
 impl<'de> Deserialize<'de> for WriteTable {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let writes = Vec::<(u64, EvictedWrite)>::deserialize(deserializer)?;
-        let mut table = Self { writes: HashTable::with_capacity(writes.len()), checksum: 0 };
-        writes.into_iter().for_each(|(hash, write)| table.merge(hash, write));
+        let mut table = Self { writes: HashTable::with_capacity(writes.len()), listed_bytes: 0 };
+        writes.iter().for_each(|(hash, write)| table.merge(*hash, write));
         Ok(table)
     }
 }
@@ -84,14 +89,16 @@ impl<'de> Deserialize<'de> for WriteTable {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
+    use std::hash::BuildHasher;
 
-    use rumour_crdt::Hlc;
+    use rumour_crdt::{Hlc, WriteSet};
     use rumour_transport::codec;
+    use xxhash_rust::xxh3::Xxh3DefaultBuilder;
 
     use super::*;
 
     fn write(time: u64) -> EvictedWrite {
-        EvictedWrite { time: Hlc::from_bits(time), version: 7 }
+        EvictedWrite { time: Hlc::from_bits(time), writes: WriteSet::of_version(7) }
     }
 
     #[test]
@@ -99,14 +106,15 @@ mod tests {
         let map = BTreeMap::from_iter((0..100_u64).map(|key| (key << 50 | key, write(key + 1))));
         let mut table = WriteTable::default();
         for (hash, latest) in map.iter().rev() {
-            table.merge(*hash, write(0));
-            table.merge(*hash, *latest);
+            table.merge(*hash, &write(0));
+            table.merge(*hash, latest);
         }
 
         let from_map: WriteTable = codec::decode(&codec::encode(&map).unwrap()).unwrap();
         let from_table: BTreeMap<u64, EvictedWrite> = codec::decode(&codec::encode(&table).unwrap()).unwrap();
 
-        assert_eq!((&from_map, from_map.checksum), (&table, table.checksum));
+        let checksum = |table: &WriteTable| Xxh3DefaultBuilder::new().hash_one(table);
+        assert_eq!((&from_map, checksum(&from_map)), (&table, checksum(&table)));
         assert_eq!(from_table, map);
     }
 }

@@ -1,28 +1,22 @@
-//! Eviction bookkeeping that involves other owners: checks evictions against confirmations, and applies
-//! purges received from peers.
+//! Applies a debt: drops the copies that lack a write for which it stands, and spares those that have them all.
 
-use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-
+use bytes::Bytes;
+use rumour_crdt::Hlc;
 use rumour_crdt::reconcile::Position;
-use rumour_crdt::{ActorId, Hlc};
 
 use super::horizon::LossCause;
-use crate::base::database::{JOURNAL, database_of};
-use crate::cluster::slot_set::SlotSet;
-use crate::replica::progress::{Capacity, Debt};
+use crate::replica::progress::{Debt, EvictedWrite};
 use crate::replica::store::layout::record::Record;
-use crate::replica::store::{SHARDS, SLOTS_PER_SHARD, Store};
+use crate::replica::store::layout::shard::Shard;
+use crate::replica::store::{SLOTS_PER_SHARD, Store};
 
-/// The contents of a slot when this node starts to fill it from a peer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SlotContents {
-    /// Only foreign copies and replicated writes, all accepted without a horizon check. The peer may have
-    /// evicted newer versions of them.
-    Unchecked,
-    /// Also keys that were copied from another peer.
-    PartlyCopied,
-    /// Also client writes, which may exist on no other node.
-    Served,
+/// A debt that this node applies to its copies.
+pub(crate) struct PurgeScope<'a> {
+    pub(crate) debt: &'a Debt,
+    /// The part of the debt that was applied before. The copies that it [covers](Debt::covers) are spared.
+    pub(crate) applied: Option<&'a Debt>,
+    /// The latest epoch that may be stale.
+    pub(crate) until: Hlc,
 }
 
 /// The result of a purge.
@@ -35,208 +29,95 @@ pub(crate) struct Purged {
     pub(crate) searched: u64,
 }
 
+impl PurgeScope<'_> {
+    /// Returns the writes that a copy must contain, unless its epoch or version spares it.
+    fn doubted_write(&self, at: Position, epoch: Hlc, version: impl FnOnce() -> u64) -> Option<EvictedWrite> {
+        // Few keys are in the debt, and only their versions are worth computing.
+        let write = self.debt.keys.get(at.hash).filter(|_| epoch <= self.until)?;
+        let is_covered =
+            || self.applied.is_some_and(|applied| applied.covers(at.slot, at.hash, epoch, &write));
+        (write.may_be_missing_from(epoch, version()) && !is_covered()).then_some(write)
+    }
+}
+
 impl Store {
-    /// Records that all owners have every write up to `floor`, so evicting those writes causes no debt.
-    pub(crate) fn raise_floor(&self, floor: Hlc) {
-        if self.memory.floor.fetch_max(floor.bits(), Relaxed) < floor.bits() {
-            self.progress.raise_floor(floor);
-        }
-    }
-
-    pub(crate) fn floor_time(&self) -> Hlc {
-        Hlc::from_bits(self.memory.floor.load(Relaxed))
-    }
-
-    /// Sets whether this node is the only owner, in which case evicted keys cannot be recalled.
-    pub(crate) fn set_alone(&self, is_alone: bool) {
-        self.memory.is_alone.store(is_alone, Relaxed);
-    }
-
-    /// Returns whether this node knows of no other node that may hold data, reachable or not.
-    pub(crate) fn is_alone(&self) -> bool {
-        self.memory.is_alone.load(Relaxed)
-    }
-
-    /// Returns the memory status that this node reports to its peers, except while it is being filled.
-    pub(crate) fn capacity(&self) -> Capacity {
-        let may_lack = self.evicts_any() && self.disk().is_none();
-        Capacity {
-            is_limited: self.is_eviction_enabled(),
-            may_lack,
-            is_full: may_lack && self.memory.is_nearly_full(),
-        }
-    }
-
-    /// Returns whether this node or `peer` may evict, or any node has evicted.
-    pub(crate) fn may_either_evict(&self, peer: ActorId) -> bool {
-        self.has_evicted_keys() || self.is_eviction_enabled() || self.progress.capacity_of(peer).is_limited
-    }
-
-    /// Returns whether this node or any other owner may evict, or any node has evicted.
-    pub(crate) fn may_any_evict(&self) -> bool {
-        self.has_evicted_keys() || self.is_eviction_enabled() || self.progress.may_any_owner_evict()
-    }
-
-    /// Returns whether local reads should produce access hints: some node evicts, or this node soon will.
-    pub(crate) fn is_near_eviction(&self) -> bool {
-        self.has_evicted_keys() || self.memory_use().used_bytes > self.memory.bytes_limit() as u64 / 2
-    }
-
-    /// Settles confirmed evictions and turns overdue ones into debts. `due` names an owner that is
-    /// immediately owed a purge for all evictions reviewed up to the given time. Returns the writers whose
-    /// confirmations are still pending.
-    pub(crate) fn review_evictions(&self, clock: Hlc, due: Option<(ActorId, Hlc)>) -> Vec<ActorId> {
-        let mut writers = Vec::new();
-        let mut owed = 0;
-        let shards = if self.memory.has_recent.swap(false, Relaxed) { SHARDS } else { 0 };
-        for index in 0..shards {
-            let mut shard = self.lock_shard_for_read(index);
-            if shard.recent.is_empty() {
-                continue;
-            }
-            shard.recent.adopt_foreign(|slot| self.slots.held.contains(slot));
-            owed += self.progress.review_evictions(&mut shard.recent, clock, due, &mut writers);
-            if !shard.recent.is_empty() {
-                self.memory.note_recent();
-            }
-        }
-        self.progress.review_debts(clock);
-        if let Some(observer) = &self.observer {
-            observer.debts_recorded(&self.node, owed);
-        }
-        writers.into_iter().filter(|(.., waits)| *waits).map(|(writer, ..)| writer).collect()
-    }
-
-    /// Drops the copies in one slot that `debt` marks as possibly stale and whose epoch is at most `until`. Spares
-    /// those that the `applied` part of the debt covers.
-    pub(crate) fn purge_slot(
-        &self,
-        slot: u16,
-        debt: &Debt,
-        applied: Option<&Debt>,
-        until: Hlc,
-        purged: &mut Purged,
-    ) {
-        let is_stale = move |hash, epoch: Hlc, version| {
-            epoch <= until
-                && debt.keys.get(hash).is_some_and(|write| {
-                    write.may_be_missing_from(epoch, version)
-                        && !applied.is_some_and(|applied| applied.covers(slot, hash, epoch, write))
-                })
-        };
-        let index = usize::from(slot) % SLOTS_PER_SHARD;
-        let slot = usize::from(slot);
-        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+    /// Drops the copies in one slot that a debt has replaced, or that nothing can show to be current. Returns the
+    /// other copies that it doubts, each of which must be passed to [`purge_key`](Self::purge_key).
+    pub(crate) fn purge_slot(&self, slot: u16, scope: &PurgeScope<'_>, purged: &mut Purged) -> Vec<Position> {
+        let mut shard = self.lock(usize::from(slot) / SLOTS_PER_SHARD);
         if self.is_eviction_enabled() {
-            shard.recent.raise_horizon(slot, debt.until());
+            shard.recent.raise_horizon(slot.into(), scope.debt.until());
         }
-        let mut stale = Vec::new();
-        for record in shard.slot(index).records() {
+        let (mut outdated, mut undecided) = (Vec::new(), Vec::new());
+        let mut sort = |hash, epoch: Hlc, version: &dyn Fn() -> u64| {
+            let at = Position { slot, hash };
+            match scope.doubted_write(at, epoch, version) {
+                None => {}
+                Some(write)
+                    if write.is_listed() || write.writes.epoch().is_some_and(|own| own.time == epoch) =>
+                {
+                    undecided.push(at);
+                }
+                Some(_) => outdated.push(at),
+            }
+        };
+        let (copies, actors) = (shard.slot(usize::from(slot) % SLOTS_PER_SHARD), shard.actors());
+        for record in copies.records() {
             purged.searched += 1;
-            let hash = self.digest_key.key_hash(record.key());
-            // Few keys are in the debt, and only their versions are worth computing.
-            if debt.keys.get(hash).is_some()
-                && is_stale(hash, record.stamp(shard.actors()).time, record.version(shard.actors()))
-            {
-                stale.push(hash);
+            sort(self.digest_key.key_hash(record.key()), record.stamp(actors).time, &|| {
+                record.version(actors)
+            });
+        }
+        copies.on_disk.all().iter().for_each(|one| sort(one.hash, one.epoch, &|| one.version));
+
+        outdated.into_iter().for_each(|at| self.drop_if_outdated(&mut shard, at, scope, purged));
+        undecided
+    }
+
+    /// Drops a copy unless its state has the debt's writes. A copy on disk must have been loaded to show that.
+    pub(crate) fn purge_key(&self, at: Position, scope: &PurgeScope<'_>, purged: &mut Purged) {
+        self.drop_if_outdated(&mut self.lock(usize::from(at.slot) / SLOTS_PER_SHARD), at, scope, purged);
+    }
+
+    /// Returns the key at a position, if this node serves it and its copy in memory lacks a write of the debt.
+    pub(crate) fn outdated_key(&self, at: Position, scope: &PurgeScope<'_>) -> Option<Bytes> {
+        let shard = self.shard(at.slot.into());
+        let record = self.outdated_record(&shard, at, scope)?;
+        self.slots.served.contains(at.slot.into()).then(|| Bytes::copy_from_slice(record.key()))
+    }
+
+    fn outdated_record<'a>(
+        &'a self,
+        shard: &'a Shard,
+        at: Position,
+        scope: &PurgeScope<'_>,
+    ) -> Option<&'a Record> {
+        let actors = shard.actors();
+        shard.slot(usize::from(at.slot) % SLOTS_PER_SHARD).find_hash(&self.digest_key, at.hash).find(
+            |record| {
+                let write = scope.doubted_write(at, record.stamp(actors).time, || record.version(actors));
+                write.is_some_and(|write| !record.read(actors, |entry| write.is_within(entry)))
+            },
+        )
+    }
+
+    fn drop_if_outdated(&self, shard: &mut Shard, at: Position, scope: &PurgeScope<'_>, purged: &mut Purged) {
+        let slot = usize::from(at.slot);
+        match self.outdated_record(shard, at, scope) {
+            Some(record) if self.may_drop(slot, record) => {
+                if let Some(observer) = &self.observer {
+                    record.read(shard.actors(), |entry| observer.purged(&self.node, record.key(), entry));
+                }
+                self.remove_record_if(shard, slot, at.hash, LossCause::Stale, |_, _| true);
+                purged.dropped += 1;
             }
+            Some(_) => purged.kept += 1,
+            None => {}
         }
-        for hash in stale {
-            let may_go = |record: &Record, _: &_| self.may_drop(slot, record);
-            let has_gone = self.remove_record_if(&mut shard, slot, hash, LossCause::Stale, may_go);
-            *if has_gone { &mut purged.dropped } else { &mut purged.kept } += 1;
+        let on_disk = shard.slot(slot % SLOTS_PER_SHARD).on_disk(at.hash);
+        if on_disk.is_some_and(|one| scope.doubted_write(at, one.epoch, || one.version).is_some()) {
+            let mut open = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
+            purged.dropped += self.unlist_lost(&mut open, |one| one.hash == at.hash) as u64;
         }
-        if !shard.slot(index).on_disk.all().is_empty() {
-            let mut open = shard.slot_mut(&self.digest_key, index);
-            purged.dropped +=
-                self.unlist_lost(&mut open, |one| is_stale(one.hash, one.epoch, one.version)) as u64;
-        }
-    }
-
-    /// Returns the highest horizon of all slots.
-    pub(crate) fn highest_horizon(&self) -> Hlc {
-        let of_shard = |index| {
-            let shard = self.lock_shard_for_read(index);
-            (0..SLOTS_PER_SHARD).map(|slot| shard.recent.horizon(slot)).max()
-        };
-        (0..SHARDS).filter_map(of_shard).max().unwrap_or_default()
-    }
-
-    /// Prepares a slot to be filled from a peer that has evicted entries up to the epoch `horizon`, and so
-    /// may lack keys that other owners hold. `clock` is this node's clock.
-    pub(crate) fn inherit_horizon(&self, slot: u16, horizon: Hlc, clock: Hlc, contents: SlotContents) {
-        let index = usize::from(slot) % SLOTS_PER_SHARD;
-        let slot = usize::from(slot);
-        if !self.is_eviction_enabled() {
-            return;
-        }
-        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
-        // Suspect records are dropped. The fill restores the ones that are still current.
-        let is_suspect = |record: &Record| match contents {
-            SlotContents::Unchecked => record.look(shard.actors(), |held| {
-                held.newest().time <= horizon
-                    || !self.evictor().may_be_unacknowledged(slot / SLOTS_PER_SHARD, record.key(), held)
-            }),
-            SlotContents::PartlyCopied => record.may_be_fragment(shard.actors()),
-            SlotContents::Served => false,
-        };
-        let suspects =
-            shard.slot(index).records().filter(|record| is_suspect(record) && self.may_drop(slot, record));
-        for hash in Vec::from_iter(suspects.map(|record| self.digest_key.key_hash(record.key()))) {
-            self.remove_record_if(&mut shard, slot, hash, LossCause::Stale, |_, _| true);
-        }
-        shard.recent.raise_horizon(slot, horizon);
-        // This node has no record of the peer's evictions, so it must doubt every copy that was read before
-        // now.
-        shard.recent.forget(clock);
-    }
-
-    /// Prepares for slots that this node is about to hold. `clock` is this node's clock.
-    pub(crate) fn gain_slots(&self, slots: &SlotSet, clock: Hlc) {
-        self.slots.is_gaining.store(true, SeqCst);
-        self.comparisons().distrust_recall_filter();
-        let mut oldest = Hlc::MAX;
-        for slot in slots.iter().map(usize::from) {
-            self.forget_evictions(slot);
-            let mut shard = self.shard(slot);
-            // This node may know of evicted writes to the slot, and only a horizon makes it check copies against them.
-            if self.has_evicted_keys() && self.is_eviction_enabled() {
-                shard.recent.raise_horizon(slot, clock);
-            }
-            for record in shard.slot(slot % SLOTS_PER_SHARD).records() {
-                let copy = record.to_entry(shard.actors());
-                oldest = oldest.min(copy.newest().time);
-                // The slot's merged writes begin now, so a writer's later write does not stand for those of this copy.
-                let hash = self.digest_key.key_hash(record.key());
-                copy.dots().for_each(|dot| self.note_unmerged(slot, hash, dot));
-            }
-        }
-        if oldest < Hlc::MAX {
-            self.progress.handle_adopted_copies(oldest, clock);
-        }
-    }
-
-    /// Clears the horizon and the disk index of a slot that this node does not hold.
-    pub(in crate::replica::store) fn forget_evictions(&self, slot: usize) {
-        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
-        shard.recent.clear_horizon(slot);
-        if !shard.slot(slot % SLOTS_PER_SHARD).on_disk.all().is_empty() {
-            shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD).unlist_where(|_| true);
-        }
-    }
-
-    /// Returns whether `owner` has confirmed every write in the entry at this position.
-    pub(crate) fn is_confirmed_for(&self, owner: ActorId, at: Position) -> bool {
-        let shard = self.shard(usize::from(at.slot));
-        let slot = shard.slot(usize::from(at.slot) % SLOTS_PER_SHARD);
-        let is_confirmed = |(writer, time)| self.progress.has_received(owner, writer, time);
-        let mut records = slot.find_hash(&self.digest_key, at.hash);
-        records.all(|record| {
-            let stamp = record.stamp(shard.actors());
-            database_of(record.key()) != JOURNAL
-                && record
-                    .with_writes(shard.actors(), |entry, writes| writes.of(entry).all(is_confirmed))
-                    .unwrap_or_else(|| is_confirmed((stamp.writer(), stamp.time)))
-        })
     }
 }

@@ -62,13 +62,6 @@ pub(crate) fn is_blind_set(args: Args<'_>) -> bool {
     !args.from(3).any(|option| DEPENDING.iter().any(|depending| option.eq_ignore_ascii_case(depending)))
 }
 
-/// Returns whether a `SET` writes only if the key is absent, and does not return the previous value.
-pub(crate) fn sets_if_absent(args: Args<'_>) -> bool {
-    args.len() > 3
-        && Options::parse(args, 3, Verb::Set)
-            .is_ok_and(|options| options.condition == Condition::IfAbsent && !options.get)
-}
-
 pub(crate) fn setnx(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     session.suggest_routing(args.at(1));
     let options = SetOptions { condition: Condition::IfAbsent, ..SetOptions::default() };

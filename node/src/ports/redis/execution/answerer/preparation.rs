@@ -19,7 +19,7 @@ use crate::protocols::forwarding::COMMANDS_LIMIT;
 
 /// Returns how the key of a forwarded command is recalled.
 pub(super) fn intent_of(command: &Command, args: Args<'_>) -> Intent {
-    if command.is_update(args) && !command.is_if_absent(args) { Intent::Write } else { command.read_intent() }
+    if command.is_update(args) { Intent::Write } else { command.read_intent() }
 }
 
 /// Recalls the keys of the first `COMMANDS_LIMIT` commands, asks for the `unseen` ones, and waits until their writes

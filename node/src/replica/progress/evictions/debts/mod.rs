@@ -14,7 +14,8 @@ use rumour_crdt::{ActorId, Hlc};
 use serde::{Deserialize, Serialize};
 
 use super::doubt::Doubt;
-use super::key_filter::{EvictedWrite, KeyHashFilter};
+use super::evicted_write::EvictedWrite;
+use super::key_filter::KeyHashFilter;
 use crate::base::lite::is_lite;
 use crate::cluster::slot_set::SlotSet;
 use crate::replica::progress::confirmations::Confirmations;
@@ -109,8 +110,8 @@ impl Debt {
     /// Once the debt is applied, this node has such a copy only if it may not drop it, if the copy contained the write,
     /// or if an owner that is not doubted has sent it since. The copy does not stem from the creditor's stale one then,
     /// so the creditor's further missed writes say nothing about it.
-    pub(crate) fn covers(&self, slot: u16, hash: u64, epoch: Hlc, write: EvictedWrite) -> bool {
-        let covers = |own: EvictedWrite| epoch <= own.time && [0, write.version].contains(&own.version);
+    pub(crate) fn covers(&self, slot: u16, hash: u64, epoch: Hlc, write: &EvictedWrite) -> bool {
+        let covers = |own: EvictedWrite| epoch <= own.time && own.writes.includes(&write.writes);
         self.slots.contains(slot) && self.keys.get(hash).is_some_and(covers)
     }
 
@@ -197,7 +198,7 @@ impl Debts {
         slot: u16,
         hash: u64,
         writer: ActorId,
-        write: EvictedWrite,
+        write: &EvictedWrite,
         clock: Hlc,
     ) {
         if !self.keeps_debts() {
@@ -438,8 +439,8 @@ impl Debts {
                 else {
                     continue;
                 };
-                let doubt = found.get_or_insert(Doubt::new(write, Vec::new(), Hlc::ZERO));
-                doubt.write = doubt.write.merged(write);
+                let doubt = found.get_or_insert_with(|| Doubt::new(write.clone(), Vec::new(), Hlc::ZERO));
+                doubt.write.merge(&write);
                 doubt.settled = doubt.settled.max(if is_paid { account.paid_at } else { Hlc::ZERO });
                 doubt.lacking.extend((!is_paid).then_some(*creditor));
                 for (suspect, checked) in confirmations.suspects_since(slot, debt.oldest) {

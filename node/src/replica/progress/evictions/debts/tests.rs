@@ -1,3 +1,5 @@
+use rumour_crdt::WriteSet;
+
 use super::*;
 use crate::replica::progress::confirmations::{Confirmed, OwnerView};
 
@@ -18,7 +20,7 @@ fn node(me: ActorId) -> (Debts, Confirmations) {
 }
 
 fn owe(debts: &mut Debts, hash: u64, time: u64) {
-    debts.add(CREDITOR, 0, hash, THIRD, EvictedWrite { time: at(time), version: 0 }, at(time));
+    debts.add(CREDITOR, 0, hash, THIRD, &EvictedWrite::until(at(time)), at(time));
 }
 
 #[test]
@@ -66,7 +68,7 @@ fn debt_that_the_creditor_has_inherited_does_not_cancel_the_debt_to_it() {
     let (mut debtor, of_debtor) = node(DEBTOR);
     let (mut creditor, of_creditor) = node(CREDITOR);
     owe(&mut debtor, 7, 1);
-    debtor.add(THIRD, 0, 8, DEBTOR, EvictedWrite { time: at(1), version: 0 }, at(2));
+    debtor.add(THIRD, 0, 8, DEBTOR, &EvictedWrite::until(at(1)), at(2));
     let [own, inherited] = debtor.handovers(CREDITOR, true, &of_debtor).try_into().unwrap();
 
     // Only the debt to the third node arrives.
@@ -85,7 +87,7 @@ fn direct_and_reported() -> [Handover; 2] {
     let (mut debtor, of_debtor) = node(DEBTOR);
     let (mut creditor, of_creditor) = node(CREDITOR);
     owe(&mut debtor, 7, 1);
-    debtor.add(THIRD, 0, 8, DEBTOR, EvictedWrite { time: at(1), version: 0 }, at(2));
+    debtor.add(THIRD, 0, 8, DEBTOR, &EvictedWrite::until(at(1)), at(2));
     let [direct, inherited] = debtor.handovers(CREDITOR, true, &of_debtor).try_into().unwrap();
     creditor.note_applied(&inherited, at(3), at(4));
     [direct, creditor.handovers(THIRD, true, &of_creditor).remove(0)]
@@ -227,9 +229,9 @@ fn inherited_debt_counts_as_partly_applied_only_for_additions_after_the_fill_and
 #[test]
 fn debt_covers_a_write_only_if_it_doubts_the_same_copies() {
     let (mut debts, confirmations) = node(DEBTOR);
-    let write = |version| EvictedWrite { time: at(10), version };
-    debts.add(CREDITOR, 0, 7, THIRD, write(0), at(10));
-    debts.add(CREDITOR, 0, 8, THIRD, write(5), at(10));
+    let write = |version| EvictedWrite { time: at(10), writes: WriteSet::of_version(version) };
+    debts.add(CREDITOR, 0, 7, THIRD, &write(0), at(10));
+    debts.add(CREDITOR, 0, 8, THIRD, &write(5), at(10));
     let debt = debts.handovers(CREDITOR, false, &confirmations).remove(0).debt;
     for (key, epoch, version, covers) in [
         ((0, 7), 10, 6, true),
@@ -241,7 +243,7 @@ fn debt_covers_a_write_only_if_it_doubts_the_same_copies() {
         ((0, 9), 10, 0, false),
     ] {
         assert_eq!(
-            debt.covers(key.0, key.1, at(epoch), write(version)),
+            debt.covers(key.0, key.1, at(epoch), &write(version)),
             covers,
             "{key:?}, {epoch}, {version}"
         );

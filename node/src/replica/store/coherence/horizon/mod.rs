@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use rumour_crdt::reconcile::Position;
-use rumour_crdt::{ActorId, Entry, Hlc};
+use rumour_crdt::{ActorId, Entry, Hlc, WriteSet};
 use smallvec::SmallVec;
 
 use super::pins::Pin;
@@ -23,6 +23,8 @@ use crate::replica::store::{EvictionPolicy, SLOTS_PER_SHARD, Store};
 const CONCURRENT_START_MS: u64 = 1_000;
 /// A write is confirmed within this time, unless a repair must come first.
 const CONFIRMATION_MS: u64 = 750;
+/// Maximum size of the listed writes in the doubts that a peer is sent about one key.
+const REPORTED_BYTES_LIMIT: usize = 8 << 20;
 
 /// Why an entry leaves memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -119,6 +121,9 @@ impl Store {
 
     /// Whether a key is absent here, and an entry of this epoch or a later one may have been evicted.
     pub(crate) fn may_have_evicted_since(&self, key: &[u8], epoch: Hlc) -> bool {
+        if !self.has_evicted_keys() {
+            return false;
+        }
         let (slot, hash) = self.locate(key);
         let shard = self.shard(slot);
         shard.recent.horizon(slot) >= epoch.max(Hlc::from_bits(1))
@@ -144,7 +149,15 @@ impl Store {
         }
         let (slot, hash) = self.locate(key);
         let shard = self.shard(slot);
-        self.has_horizon(&shard, slot, key).then(|| self.doubts(&shard, slot, hash))
+        let mut doubts = self.has_horizon(&shard, slot, key).then(|| self.doubts(&shard, slot, hash))?;
+        let mut listed_bytes = 0;
+        for doubt in &mut doubts {
+            listed_bytes += doubt.write.writes.heap_bytes();
+            if listed_bytes > REPORTED_BYTES_LIMIT {
+                doubt.write = doubt.write.by_version();
+            }
+        }
+        Some(doubts)
     }
 
     pub(in crate::replica::store) fn doubts(&self, shard: &Shard, slot: usize, hash: u64) -> Vec<Doubt> {
@@ -214,10 +227,23 @@ impl Store {
         };
         let is_concurrent = |doubt: &Doubt| doubt.is_delta && doubt.write.time > evidence.until;
         doubts.retain(|doubt| !is_concurrent(doubt) && !doubt.is_resolved(epoch, &copies));
+        if let Some(record) = held.filter(|_| !doubts.is_empty()) {
+            record.read(shard.actors(), |state| Doubt::resolve_by_state(&mut doubts, state));
+        } else if !doubts.is_empty() {
+            self.pins.with(hash, |pin| {
+                pin.unproven.iter().for_each(|it| Doubt::resolve_by_state(&mut doubts, &it.merged))
+            });
+        }
         if !doubts.is_empty() {
-            let is_overdue = doubts.iter().any(|doubt| self.is_overdue(doubt, &copies, evidence.until));
-            tracing::trace!(?doubts, ?copies, is_overdue, "the copies of a key may be stale");
-            return if is_overdue { RecallVerdict::Overdue } else { RecallVerdict::Stale };
+            tracing::trace!(?doubts, ?copies, "the copies of a key may be stale");
+            doubts.retain(|doubt| evidence.copies.is_empty() || doubt.condemns(&copies));
+            return match &doubts[..] {
+                [] => RecallVerdict::Unproven,
+                _ if doubts.iter().any(|doubt| self.is_overdue(doubt, &copies, evidence.until)) => {
+                    RecallVerdict::Overdue
+                }
+                _ => RecallVerdict::Stale,
+            };
         }
         self.admit_unproven(&mut shard, Located { slot, hash, key }, now_ms, |_| true);
         drop(shard);
@@ -324,15 +350,18 @@ impl Store {
         let is_queued = cause.is_queued();
         let is_foreign = !self.slots.held.contains(slot);
         let may_be_undelivered = cause != LossCause::Delivered && is_foreign;
-        let contributed = record.with_writes(shard.actors(), |entry, writes| {
+        let contributed = record.with_writes(shard.actors(), |entry, last_writes| {
             self.note_contributions(entry);
             if let Some(contents) = entry.contents().filter(|_| may_be_undelivered) {
                 self.note_undelivered(contents.last_of(self.actor));
             }
-            (entry.version(), entry.newest(), writes.of(entry).collect::<SmallVec<_, 4>>())
+            // Only a write above the floor, or one that is still queued, is remembered.
+            let is_recent = is_queued || entry.newest().time > floor;
+            let writes = if is_recent { entry.write_set() } else { WriteSet::UNKNOWN };
+            (writes, entry.newest(), last_writes.of(entry).collect::<SmallVec<_, 4>>())
         });
-        let (version, newest, writes) = contributed.unwrap_or_else(|| {
-            (Entry::version_written(stamp), stamp, SmallVec::inline([(stamp.writer(), stamp.time)]))
+        let (writes, newest, last_writes) = contributed.unwrap_or_else(|| {
+            (WriteSet::of_register(stamp), stamp, SmallVec::inline([(stamp.writer(), stamp.time)]))
         });
         self.note_evictions();
         // Contributions outlive any epoch that is earlier than they are, so only a later one replaces them.
@@ -346,14 +375,14 @@ impl Store {
             if is_settled {
                 shard.recent.forget(time);
             } else if time > floor {
-                let write = EvictedWrite { time, version };
+                let write = EvictedWrite { time, writes: writes.clone() };
                 // No other node answers for this node's own writes, unless the former owners still serve the slot.
                 let is_parked = is_parked && (writer != self.actor || !self.slots.served.contains(slot));
                 let loss = Loss { is_delta: false, is_parked, is_foreign, newest: newest.time };
                 shard.recent.push(slot, hash, writer, write, loss);
             }
         };
-        writes.into_iter().for_each(&mut remember);
+        last_writes.into_iter().for_each(&mut remember);
         // A loaded value is stamped with the start of its load, which may be confirmed already.
         if let Some(hooks) = self.memory.hooks.get().filter(|_| is_queued && stamp.writer() == self.actor) {
             remember((self.actor, stamp.time.max((hooks.clock)())));
@@ -370,9 +399,8 @@ impl Store {
         if time <= self.floor_time() || record.is_live_register() || self.memory.is_alone.load(Relaxed) {
             return;
         }
-        let (version, mut writers) = record.read(shard.actors(), |entry| {
-            (entry.version(), entry.seen().iter().map(|dot| dot.actor).collect::<SmallVec<_, 4>>())
-        });
+        let mut writers: SmallVec<_, 4> =
+            record.read(shard.actors(), |entry| entry.seen().iter().map(|dot| dot.actor).collect());
         writers.retain(|writer| {
             // A writer that has gone would never confirm that time.
             *writer != stamp.actor && (*writer == self.actor || self.progress.is_connected(*writer))
@@ -380,7 +408,13 @@ impl Store {
         let loss =
             Loss { is_foreign: !self.slots.held.contains(slot), newest: stamp.time, ..Loss::default() };
         for writer in writers {
-            shard.recent.push(slot, hash, writer, EvictedWrite { time, version }, loss);
+            shard.recent.push(
+                slot,
+                hash,
+                writer,
+                EvictedWrite { time, writes: WriteSet::of_register(stamp) },
+                loss,
+            );
             self.memory.note_recent();
         }
     }

@@ -9,7 +9,7 @@ use crate::replica::progress::evidence::{DirectAccess, OwnerView};
 use crate::replica::progress::{Capacity, Confirmed};
 use crate::replica::store::tests::{at, get, store_with, write};
 use crate::replica::store::{
-    Applied, Delivery, EntrySender, Hooks, MemoryLimit, Purged, SlotContents, WriteOrigins,
+    Applied, Delivery, EntrySender, Hooks, MemoryLimit, PurgeScope, Purged, SlotContents, WriteOrigins,
 };
 
 const ME: ActorId = ActorId::new(1);
@@ -309,11 +309,12 @@ fn unconfirmed_eviction_purges_the_older_copy_unless_its_node_evicts_nothing() {
         let creditor = store_of(OTHER, policy);
         send(&creditor, held, WRITER, 200);
         let (debt, mut purged) = (&*handover.debt, Purged::default());
-        creditor.purge_slot(slot_of(KEY), debt, Some(debt), Hlc::MAX, &mut purged);
+        let scope = |applied, until| PurgeScope { debt, applied, until };
+        creditor.purge_slot(slot_of(KEY), &scope(Some(debt), Hlc::MAX), &mut purged);
         assert_eq!((purged.dropped, purged.kept), (0, 0), "an applied debt drops and keeps nothing again");
-        creditor.purge_slot(slot_of(KEY), debt, None, at(99), &mut purged);
+        creditor.purge_slot(slot_of(KEY), &scope(None, at(99)), &mut purged);
         assert_eq!((purged.dropped, purged.kept), (0, 0), "later epochs are spared");
-        creditor.purge_slot(slot_of(KEY), debt, None, Hlc::MAX, &mut purged);
+        creditor.purge_slot(slot_of(KEY), &scope(None, Hlc::MAX), &mut purged);
         assert_eq!(purged.dropped, u64::from(left.is_none()));
         assert_eq!(purged.kept, u64::from(left == Some("old")));
         assert_eq!(get(&creditor, KEY, 0), left.map(Bytes::from), "{policy}");

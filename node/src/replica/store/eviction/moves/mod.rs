@@ -221,7 +221,7 @@ impl MoveProtection<'_> {
         now_ms: u64,
     ) {
         let position = position_of(at);
-        if !self.moves.has_parked.load(Relaxed) || copy.is_delta() {
+        if !self.moves.has_parked.load(Relaxed) || copy.is_delta() || copy.is_patch() {
             return;
         }
         let (Delivery::BySync(sender) | Delivery::ByReplication(sender)) = brought else {
