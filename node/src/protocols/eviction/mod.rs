@@ -72,7 +72,8 @@ impl EvictionService {
             return;
         }
         let before = std::mem::replace(asked, peers.iter().map(actor_of).collect());
-        for peer in peers.iter().filter(|peer| !before.contains(&actor_of(peer))).cloned() {
+        for peer in peers.iter().filter(|peer| !before.contains(&actor_of(peer))) {
+            let peer = peer.clone();
             // If the request fails, the peer starts once it learns of an eviction.
             self.peers.spawn(async move { _ = ReadHints(Vec::new()).send(&peer, REPLY_TIMEOUT).await });
         }
