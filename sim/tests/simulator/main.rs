@@ -36,6 +36,7 @@ mod pipelines;
 mod quorums;
 mod read_modify_write;
 mod remote_uses;
+mod repeated_purges;
 mod report;
 mod runner;
 mod scenario_files;

@@ -219,25 +219,20 @@ impl SyncService {
             let scope = PurgeScope { debt: &handover.debt, applied: applied.as_deref(), until };
             let purged = self.purge(&slots, &scope).await;
             let clock = self.replica.clock.send_time();
+            let is_repeated = store.progress().has_applied_writes(&handover);
             store.progress().handle_debt_applied(&handover, until, clock);
             counters.purges.add(1);
             counters.purged.add(purged.dropped);
             if let Some(observer) = &self.peers.observer {
                 observer.debt_applied(&self.replica.node, purged.searched);
             }
-            // Other owners may hold the current values. A node that does not evict them must get them all.
-            let is_creditor = handover.creditor.get() == self.peers.me.incarnation;
-            if is_creditor {
+            if handover.creditor == store.actor() {
                 store.comparisons().distrust_recall_filter();
             }
-            let capacity = store.capacity();
-            if purged.kept > 0 || purged.dropped > 0 && !capacity.is_full || is_creditor && !capacity.may_lack
-            {
-                self.replica.request_repairs();
-            }
-            if purged.kept > 0 || is_creditor || purged.dropped > 0 {
-                // New owners may have copied stale values that this node has evicted since.
-                store.progress().request_repairs_if_gained(handover.debt.oldest(), clock);
+            // A repair can make a full node evict the same writes again. If their purge requested the next repair,
+            // the two would alternate until the watermark passes those writes.
+            if !is_repeated || purged.dropped > 0 {
+                self.request_repairs_after(&handover, purged, clock);
             }
             if purged.dropped > 0 || purged.kept > 0 {
                 tracing::info!(
@@ -254,6 +249,21 @@ impl SyncService {
             }
         }
         Ok(self.replica.clock.send_time())
+    }
+
+    /// Requests the repairs that a purge has made necessary.
+    fn request_repairs_after(&self, handover: &Handover, purged: Purged, clock: Hlc) {
+        let store = &self.replica.store;
+        let is_creditor = handover.creditor == store.actor();
+        let capacity = store.capacity();
+        // Other owners may hold the current values. A node that does not evict them must get them all.
+        if purged.kept > 0 || purged.dropped > 0 && !capacity.is_full || is_creditor && !capacity.may_lack {
+            self.replica.request_repairs();
+        }
+        if purged.kept > 0 || is_creditor || purged.dropped > 0 {
+            // New owners may have copied stale values that this node has evicted since.
+            store.progress().request_repairs_if_gained(handover.debt.oldest(), clock);
+        }
     }
 
     /// Sizes the steps of a pass by their work, because each yield takes long on a busy node.

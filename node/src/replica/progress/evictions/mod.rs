@@ -70,6 +70,10 @@ impl Progress {
         confirmations.is_joining() && confirmations.awaits_debts(owner)
     }
 
+    pub(crate) fn has_applied_writes(&self, handover: &Handover) -> bool {
+        self.owners.lock().debts.has_applied_writes(handover)
+    }
+
     /// Returns the part of a debt that this node has applied before, to the epochs up to `until`.
     pub(crate) fn applied_part(&self, handover: &Handover, until: Hlc) -> Option<Arc<Debt>> {
         let OwnerKnowledge { confirmations, debts } = &*self.owners.lock();

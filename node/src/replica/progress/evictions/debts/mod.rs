@@ -63,8 +63,8 @@ struct Account {
     changed: Hlc,
     /// The origins of the creditor's debts that this node has applied to its own store.
     applied: BTreeMap<ActorId, Hlc>,
-    /// The union of the debts that this node has applied because it may have copied from the creditor.
-    all_inherited: Option<Arc<Debt>>,
+    /// The union of the debts that this node has applied, as the creditor or because it may have copied from it.
+    all_applied: Option<Arc<Debt>>,
     /// The latest of those debts, if this node has inherited it, and the epoch up to which it was applied.
     inherited: Option<(Arc<Debt>, Hlc)>,
     receipts: Receipts,
@@ -120,10 +120,14 @@ impl Debt {
     }
 
     fn is_part_of(&self, other: &Self) -> bool {
-        self.is_within(&other.origins)
-            && other.oldest <= self.oldest
-            && (&self.slots & &!&other.slots).is_empty()
-            && other.keys.includes(&self.keys)
+        self.is_within(&other.origins) && other.names_writes_of(self)
+    }
+
+    /// Returns whether this debt stands for all writes of `other`, whoever evicted them and when.
+    fn names_writes_of(&self, other: &Self) -> bool {
+        self.oldest <= other.oldest
+            && (&other.slots & &!&self.slots).is_empty()
+            && self.keys.includes(&other.keys)
     }
 
     fn merge_into(self: &Arc<Self>, other: &mut Option<Arc<Self>>) {
@@ -152,7 +156,7 @@ impl Account {
 
     fn forget_applied(&mut self) {
         self.applied.clear();
-        self.all_inherited = None;
+        self.all_applied = None;
         self.receipts.forget_applied();
     }
 
@@ -247,9 +251,9 @@ impl Debts {
         self.accounts
             .retain(|_, account| account.changed >= floor || was_filled && !account.applied.is_empty());
         for (creditor, account) in &mut self.accounts {
-            if !was_filled {
+            if !was_filled && *creditor != self.me {
                 account.inherited = None;
-                account.all_inherited = None;
+                account.all_applied = None;
             }
             let is_confirmed = |debt: &Arc<Debt>| {
                 !confirmations.may_have_copied(*creditor, debt.oldest)
@@ -324,7 +328,7 @@ impl Debts {
             account.paid_at = clock;
         }
         if is_own && debt.is_within(&account.applied)
-            || account.all_inherited.as_ref().is_some_and(|all| debt.is_part_of(all))
+            || account.all_applied.as_ref().is_some_and(|all| debt.is_part_of(all))
         {
             return None;
         }
@@ -374,11 +378,9 @@ impl Debts {
         clock: Hlc,
     ) {
         let account = self.accounts.entry(*creditor).or_default();
-        if *creditor != self.me {
-            debt.merge_into(&mut account.all_inherited);
-            if !debt.is_within(&account.applied) {
-                account.inherited = Some((Arc::clone(debt), until));
-            }
+        debt.merge_into(&mut account.all_applied);
+        if *creditor != self.me && !debt.is_within(&account.applied) {
+            account.inherited = Some((Arc::clone(debt), until));
         }
         debt.origins.iter().for_each(|(origin, added)| raise(&mut account.applied, *origin, *added));
         // Nodes that are filled from this one inherit the debt in turn.
@@ -411,6 +413,13 @@ impl Debts {
         self.accounts.get(creditor).is_some_and(|account| {
             account.paid.iter().chain(&account.unpaid).any(|known| debt.is_part_of(known))
         })
+    }
+
+    /// Returns whether this node has been purged for all writes of a debt before. A peer that evicts a write again
+    /// renews its debt, so the origins do not show that.
+    pub(crate) fn has_applied_writes(&self, Handover { creditor, debt, .. }: &Handover) -> bool {
+        let applied = self.accounts.get(creditor).and_then(|account| account.all_applied.as_ref());
+        applied.is_some_and(|applied| applied.names_writes_of(debt))
     }
 
     /// Returns whether any debt is known, paid or not.

@@ -58,7 +58,7 @@ impl Debts {
             return;
         }
         let Some(account) = self.accounts.get_mut(creditor) else { return };
-        let is_applied = account.all_inherited.as_ref().is_some_and(|all| debt.is_part_of(all));
+        let is_applied = account.all_applied.as_ref().is_some_and(|all| debt.is_part_of(all));
         let receipts = &mut account.receipts.0;
         receipts.retain(|receipt| receipt.fingerprint != fingerprint);
         receipts.push_back(Receipt { fingerprint, is_paid: *is_paid, oldest: debt.oldest, is_applied });
