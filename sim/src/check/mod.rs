@@ -27,7 +27,7 @@ use rumour_crdt::{Body, Entry, Expiry, Stamp};
 
 pub(crate) use self::contributions::{ContributionHistory, Failures, Shown, Site, shown_of};
 pub use self::ledger::Removals;
-pub(crate) use self::ledger::{Eviction, Ledger, Origins};
+pub(crate) use self::ledger::{Eviction, Ledger, Origins, WriteVolume};
 pub(crate) use self::protection::Protection;
 pub(crate) use self::replica::Replica;
 pub(crate) use self::tracer::Tracer;

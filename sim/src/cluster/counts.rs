@@ -18,6 +18,11 @@ impl Cluster {
         self.engines().map(|engine| engine.memory().evicted).sum()
     }
 
+    /// Returns how often nodes were started, including their first starts.
+    pub(crate) fn starts(&self) -> u64 {
+        self.shared.members.lock().iter().map(|member| u64::from(member.starts)).sum()
+    }
+
     /// Returns the number of the latest configuration.
     pub(crate) fn configurations(&self) -> u64 {
         self.latest_epoch().map_or(0, |latest| latest.number)

@@ -3,6 +3,7 @@
 mod evictions;
 mod lives;
 mod rollbacks;
+mod volume;
 mod workers;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ use tokio::time::Instant;
 use self::evictions::Evictions;
 pub(crate) use self::evictions::{Eviction, contains};
 pub(crate) use self::lives::Origins;
+pub(crate) use self::volume::WriteVolume;
 use super::{
     Broken, Checked, ContributionHistory, Face, Watch, is_collection, is_journal, is_sourced, is_unrecorded,
     require, show,

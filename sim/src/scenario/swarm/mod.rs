@@ -8,6 +8,7 @@ mod operations;
 mod plan;
 mod probes;
 mod setup;
+mod traffic;
 
 use super::{EXERCISED, FEATURES, MET, eviction, slow_links};
 use crate::cluster::SEEDS;
@@ -80,6 +81,7 @@ async fn storm(world: World, nodes: usize) -> Figures {
         pass(cluster, calm).await;
     }
     let figures = finish(cluster, &plan, clients).await;
+    traffic::check(cluster, faults);
     if plan.features.has(Feature::Snapshots) {
         operations::restart_from_snapshot(cluster).await;
     }
