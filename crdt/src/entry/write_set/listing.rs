@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::observed::{Observed, places_within};
+use super::observed::{Observed, insert_sorted, places_within};
 use crate::counter::ShareVersion;
 use crate::{Data, Dot, Entry, Fields, Kind, Payload, Stamp};
 
@@ -135,21 +135,25 @@ impl Listing {
         if !dropped.is_empty() {
             self.shares.retain(|share| dropped.binary_search(&share.first()).is_err());
         }
+        let mut added = Vec::new();
         for share in &other.shares {
             match self.place_of_share(share.first()) {
                 Ok(at) => self.shares[at].join(share),
                 Err(_) if self.puts.seen.covers_share(share.first()) => {}
-                Err(at) => self.shares.insert(at, *share),
+                Err(_) => added.push(*share),
             }
         }
+        insert_sorted(&mut self.shares, added, ShareVersion::first);
 
         self.puts.join(&other.puts);
+        let mut added = Vec::new();
         for (put, change) in &other.put_expiries {
             match self.place_of_expiry(*put) {
                 Ok(at) => self.put_expiries[at].1 = self.put_expiries[at].1.max(*change),
-                Err(at) => self.put_expiries.insert(at, (*put, *change)),
+                Err(_) => added.push((*put, *change)),
             }
         }
+        insert_sorted(&mut self.put_expiries, added, |(put, _)| *put);
     }
 
     /// Lists the first dots of the shares that `other` has seen and no longer holds, in order.

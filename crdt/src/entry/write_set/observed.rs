@@ -26,6 +26,15 @@ pub(super) fn places_within<'a, T>(
     })
 }
 
+/// Adds sorted items to a sorted list. Only the part of the list that follows the first of them is read.
+pub(super) fn insert_sorted<T>(sorted: &mut Vec<T>, added: Vec<T>, dot_of: fn(&T) -> Dot) {
+    let Some(first) = added.first().map(dot_of) else { return };
+    let start = sorted.partition_point(|item| dot_of(item) < first);
+    sorted.extend(added);
+    // The stable sort merges the two runs in linear time.
+    sorted[start..].sort_by_key(dot_of);
+}
+
 impl Observed {
     pub(super) fn holds(&self, dot: Dot) -> bool {
         self.held.binary_search(&dot).is_ok()
@@ -41,9 +50,8 @@ impl Observed {
         if !removed.is_empty() {
             self.held.retain(|dot| removed.binary_search(dot).is_err());
         }
-        for dot in other.held.iter().filter(|dot| !self.seen.contains(**dot)) {
-            self.held.insert(self.held.partition_point(|held| held < dot), *dot);
-        }
+        let added = Vec::from_iter(other.held.iter().copied().filter(|dot| !self.seen.contains(*dot)));
+        insert_sorted(&mut self.held, added, |dot| *dot);
         self.seen.join(&other.seen);
     }
 

@@ -4,18 +4,21 @@
 use std::time::Duration;
 
 use rumour_crdt::reconcile::Position;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::SyncService;
-use crate::base::timeouts::REPLY_TIMEOUT;
 use crate::base::worker;
 use crate::cluster::slot_set::SlotSet;
-use crate::replica::store::{Pinned, PurgeScope, Purged};
+use crate::replica::store::{PurgeScope, Purged};
 
 /// Number of copies that are read from disk and from the other owners together.
 const COPIES_PER_BATCH: usize = 256;
 /// How long one purge may read copies. The debtor waits three times as long for its reply.
 const READING_LIMIT: Duration = Duration::from_secs(20);
+/// How long one purge waits for a disconnected owner that may have the writes. After a partition, the links return one
+/// by one.
+const RECONNECTION_LIMIT: Duration = Duration::from_secs(5);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl SyncService {
     /// Drops the copies in these slots that lack a write for which a debt stands.
@@ -28,24 +31,38 @@ impl SyncService {
             worker::yield_between_steps().await;
         }
 
-        let reading_ends = Instant::now() + READING_LIMIT;
-        for batch in undecided.chunks(COPIES_PER_BATCH) {
-            let _pinned =
-                if Instant::now() < reading_ends { self.complete_copies(batch, scope).await } else { None };
+        let began = Instant::now();
+        let mut rest = &undecided[..];
+        while !rest.is_empty() && began.elapsed() < READING_LIMIT {
+            let mut batch = Vec::from(&rest[..rest.len().min(COPIES_PER_BATCH)]);
+            let _pinned = self.replica.load_for_peer(&mut batch, |at| *at).await;
+            self.complete_copies(&batch, scope, began + RECONNECTION_LIMIT).await;
+            batch.iter().for_each(|at| store.purge_key(*at, scope, &mut purged));
+            rest = &rest[batch.len()..];
+            worker::yield_between_steps().await;
+        }
+        for batch in rest.chunks(COPIES_PER_BATCH) {
             batch.iter().for_each(|at| store.purge_key(*at, scope, &mut purged));
             worker::yield_between_steps().await;
         }
         purged
     }
 
-    /// Loads the copies that are on disk, and merges the other owners' copies into those that lack a write.
-    async fn complete_copies(&self, batch: &[Position], scope: &PurgeScope<'_>) -> Option<Pinned<'_>> {
-        let pinned = self.replica.load_positions(batch).await;
-        let lacking =
-            Vec::from_iter(batch.iter().filter_map(|at| self.replica.store.outdated_key(*at, scope)));
-        if !lacking.is_empty() {
-            self.reads.merge_copies(&lacking, Instant::now() + REPLY_TIMEOUT).await;
+    /// Merges the other owners' copies into those that lack a write. Waits for absent owners until `patient_until`.
+    async fn complete_copies(&self, batch: &[Position], scope: &PurgeScope<'_>, patient_until: Instant) {
+        let lacking = || batch.iter().filter_map(|at| self.replica.store.outdated_key(*at, scope));
+        let is_done = || lacking().next().is_none();
+        let may_reconnect = || {
+            let is_any_absent = batch.iter().any(|at| self.replica.progress().has_absent_holder(at.slot));
+            is_any_absent && Instant::now() < patient_until
+        };
+        let has_missed_owner = may_reconnect();
+        self.reads.merge_copies(&Vec::from_iter(lacking()), is_done).await;
+        if has_missed_owner && !is_done() {
+            while may_reconnect() {
+                sleep(RECHECK_INTERVAL).await;
+            }
+            self.reads.merge_copies(&Vec::from_iter(lacking()), is_done).await;
         }
-        pinned
     }
 }

@@ -19,11 +19,11 @@ use crate::protocols::peers::{PeerError, Rpc, Serve, actor_of, malformed, unavai
 use crate::replica::NEW_OWNER_GRACE;
 use crate::replica::outbox::HandoffStatus;
 use crate::replica::progress::{Handover, later};
-use crate::replica::store::{PurgeScope, SlotContents};
+use crate::replica::store::{PurgeScope, Purged, SlotContents};
 
 /// How long the end of a repair waits for recent evictions to be confirmed, before it turns them into debts.
 const CONFIRMATION_TIMEOUT: Duration = LAG_LIMIT.saturating_mul(3);
-/// Number of debts sent concurrently. Each takes at most 4 MB.
+/// Number of debts sent concurrently. Each takes at most 15 MB.
 const PURGE_CONCURRENCY: usize = 4;
 /// Pause before debts are sent again after a failure.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);

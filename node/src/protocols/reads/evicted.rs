@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::Peer;
@@ -166,16 +165,6 @@ impl ReadService {
             }
         }
         state.fetched
-    }
-
-    /// Merges the copies of the holders that answer by the deadline into keys that this node holds.
-    pub(crate) async fn merge_copies(self: &Arc<Self>, keys: &[Bytes], deadline: Instant) {
-        let mut holders = self.connected_holders(&ReadKey::locate_all(&self.replica.store, keys));
-        holders.retain(|(peer, _)| !self.is_suspect(peer));
-        let asking =
-            holders.iter().map(|(peer, keys)| self.fetch_batched(peer, keys, Wanted::Latest, deadline));
-        // A copy that does not arrive only leaves its key as it is.
-        let _ = timeout_at(deadline, join_all(asking)).await;
     }
 
     /// Asks every connected holder once, and waits until all keys are held, or each holder has answered, is suspect

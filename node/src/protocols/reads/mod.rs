@@ -14,6 +14,7 @@
 //! `scan` iterates over the keys of all owners, and `export` over their entries.
 
 mod batch;
+mod completion;
 mod evicted;
 mod export;
 mod fetch;

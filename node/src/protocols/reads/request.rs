@@ -149,7 +149,12 @@ impl ReadService {
     }
 
     /// Builds the request for as many of the first keys as fit.
-    fn next_request(&self, keys: &[&ReadKey], wanted: Wanted, takes_positions: bool) -> PositionsRequest {
+    pub(super) fn next_request(
+        &self,
+        keys: &[&ReadKey],
+        wanted: Wanted,
+        takes_positions: bool,
+    ) -> PositionsRequest {
         let store = &self.replica.store;
         let mut bytes = 0;
         let fits = |key: &&&ReadKey| {

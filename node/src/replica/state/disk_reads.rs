@@ -82,12 +82,6 @@ impl Replica {
         Some(pinned)
     }
 
-    /// Loads those of `positions` that are on disk, and pins them until the returned guard is dropped.
-    pub(crate) async fn load_positions(&self, positions: &[Position]) -> Option<Pinned<'_>> {
-        self.store.disk()?;
-        Some(self.read_from_disk(positions, OPERATION_LIMIT).await.0)
-    }
-
     /// Signals the expiries of the keys that are only on disk, which the store cannot name. `signalled_ms` is the time
     /// up to which that is done, or `None` while there is no need. The index must keep later entries.
     pub(crate) async fn signal_expiries_on_disk(&self, signalled_ms: &mut Option<u64>) {

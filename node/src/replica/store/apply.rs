@@ -44,7 +44,7 @@ pub(crate) enum Applied {
     /// The entry was merged without the parts that had been removed here. The other owners need the result.
     Fenced(Merged),
     /// The entry was merged, and the other owners need the result, because sync does not bring it to an owner that has
-    /// evicted the key. See [`Store::must_spread`].
+    /// evicted the key. Contributions have outlived their epoch, or the sender has recreated a key that still exists here.
     Spread(Merged),
     /// The entry may be older than an evicted entry, or only part of one. It counts as merged and immediately
     /// evicted.
@@ -77,6 +77,11 @@ impl Located<'_> {
     #[inline]
     pub(super) fn is_in(self, shard: &Shard) -> bool {
         shard.slot(self.slot % SLOTS_PER_SHARD).find(self.hash, self.key).is_some()
+    }
+
+    fn version_in(self, shard: &Shard) -> Option<u64> {
+        let record = shard.slot(self.slot % SLOTS_PER_SHARD).find(self.hash, self.key)?;
+        Some(record.version(shard.actors()))
     }
 }
 
@@ -149,6 +154,7 @@ impl Store {
         {
             return Applied::Discarded;
         }
+        let started = self.started_version(&incoming, brought);
         // If the entry is hidden, its writer must be notified.
         let is_fetched = matches!(brought.source(), Source::Answer | Source::Own);
         let was_hidden = self.hide_incoming(key, &mut incoming, is_fetched);
@@ -157,12 +163,26 @@ impl Store {
         }
         self.move_protection().complete_copy(&mut shard, at, &mut incoming, brought, now_ms);
         let mut applied = self.admit(&mut shard, at, incoming, now_ms, brought, is_collected);
+        if started.is_some_and(|started| at.version_in(&shard).is_some_and(|held| held != started))
+            && let Applied::Merged(merged) = applied
+        {
+            applied = Applied::Spread(merged);
+        }
         drop(shard);
         self.keep_within_limit();
         if let Applied::Merged(merged) | Applied::Fenced(merged) | Applied::Spread(merged) = &mut applied {
             merged.overtaken |= was_hidden;
         }
         applied
+    }
+
+    /// Returns the version of a counter or collection that its sender may have started from empty. If the key has more
+    /// here, the owners that have evicted it would show only the new part.
+    #[inline]
+    fn started_version(&self, entry: &Entry, brought: Delivery) -> Option<u64> {
+        let is_whole = entry.contents().is_some() && !entry.is_delta();
+        (is_whole && self.has_evicted_keys() && brought.writer_of(entry) != ANY_WRITER)
+            .then(|| entry.version())
     }
 
     /// Carries out the verdict on an entry.
@@ -252,20 +272,17 @@ impl Store {
         now_ms: u64,
         is_collected: impl FnOnce(&Entry, bool) -> bool,
     ) -> Applied {
-        let Located { slot, hash, key } = at;
+        let Located { slot, hash, .. } = at;
         let IncomingEntry { ref entry, source, .. } = incoming;
         let is_state = entry.contents().is_some() && !(entry.is_delta() && source == Source::Replication);
         if is_state && !at.is_in(shard) {
             self.compared.forget(hash);
         }
-        let version = |shard: &Shard| {
-            shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).map(|held| held.version(shard.actors()))
-        };
         let before_fetch =
-            (source == Source::Answer && !self.slots.held.contains(slot)).then(|| version(shard));
+            (source == Source::Answer && !self.slots.held.contains(slot)).then(|| at.version_in(shard));
         let applied = self.merge(shard, at, incoming, now_ms, is_collected);
         if let Some(before) = before_fetch {
-            let after = version(shard);
+            let after = at.version_in(shard);
             self.pins.with(hash, |pin| pin.note_fetched(before, after));
         }
         // Under the shard's lock, because another thread may acknowledge this state as soon as it sees it.

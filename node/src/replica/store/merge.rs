@@ -6,7 +6,6 @@ use super::apply::{Applied, Dead, Delivery, Located, life_ms};
 use super::coherence::admission::{Source, Verdict};
 use super::layout::shard::Shard;
 use super::{ReplacedDots, SLOTS_PER_SHARD, Store};
-use crate::replica::progress::ANY_WRITER;
 use crate::replica::tracking;
 
 /// An entry to merge.
@@ -54,7 +53,7 @@ impl Store {
         is_collected: impl FnOnce(&Entry, bool) -> bool,
     ) -> Applied {
         let Located { slot, hash, key } = at;
-        // Fencing a patch would treat its edits as a value.
+        // Only the whole key can show which of its parts were removed here.
         if incoming.is_patch() && self.progress.has_merged(slot, incoming.stamp()) {
             return Applied::NeedsWhole;
         }
@@ -100,12 +99,16 @@ impl Store {
                 return applied(Merged { changed: true, ..Merged::default() });
             };
             let is_rebased = is_rebased(entry, &incoming);
-            // Only a replicated entry has a known writer, and a whole one only if no other node has contributed.
-            let is_start = writer != ANY_WRITER && incoming.contents().is_some() && !incoming.is_delta();
-            let started = is_start.then(|| incoming.version());
             match self.merge_states(key, entry, incoming, now_ms, life_ms) {
                 None => Applied::NeedsWhole,
-                Some(merged) if self.must_spread(at, entry, is_rebased && merged.changed, started) => {
+                // Each owner's record of the ended contributions depends on the order of its merges. Eviction may have begun
+                // without this node's knowledge, or begin before the next session.
+                Some(merged)
+                    if is_rebased
+                        && merged.changed
+                        && self.slots.held.contains(at.slot)
+                        && self.may_any_evict() =>
+                {
                     Applied::Spread(merged)
                 }
                 Some(merged) => applied(merged),
@@ -124,7 +127,7 @@ impl Store {
         life_ms: u64,
     ) -> Option<Entry> {
         let is_holder = self.slots.held.contains(at.slot) || self.slots.is_former(at.slot);
-        if source == Source::Own || !is_holder || !self.would_hold(at, incoming) {
+        if source == Source::Own || incoming.is_patch() || !is_holder || !self.would_hold(at, incoming) {
             return None;
         }
         self.fence(at, held, incoming, life_ms)
@@ -150,23 +153,6 @@ impl Store {
         } else {
             is_collected(incoming, self.has_had(at.slot, at.hash, incoming))
         }
-    }
-
-    /// Returns whether the other owners need a merged state, which they would otherwise get by sync.
-    ///
-    /// - If contributions [have outlived their epoch](is_rebased), each owner's record of the ended ones depends on the
-    ///   order of its merges. Eviction may have begun without this node's knowledge, or begin before the next session.
-    /// - If the sender has `started` a key with this version although it still exists here, the owners that have
-    ///   evicted the key would show only the new part.
-    pub(super) fn must_spread(
-        &self,
-        at: Located<'_>,
-        merged: &Entry,
-        is_rebased: bool,
-        started: Option<u64>,
-    ) -> bool {
-        is_rebased && self.slots.held.contains(at.slot) && self.may_any_evict()
-            || started.is_some_and(|started| self.has_evicted_keys() && started != merged.version())
     }
 
     /// Merges an entry into the stored one. Returns `None` if it is a patch that cannot be made there.

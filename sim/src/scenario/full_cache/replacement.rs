@@ -26,6 +26,8 @@ const ENTRY_BYTES: u64 = 210;
 const COUNTERS: u64 = 30;
 /// The client writes a new value and increments a counter at this interval.
 const WRITE_PAUSE: Duration = Duration::from_millis(30);
+/// Long enough to confirm the flood, but shorter than the time in which a node must learn of a move.
+const PAUSE_AFTER_FLOOD: Duration = Duration::from_millis(500);
 const STOP_BOUND: Duration = Duration::from_secs(10);
 /// The members change up to twice in a round, and each node repairs each other one up to twice after a change.
 const REPAIRS_PER_PAIR: u64 = 4;
@@ -62,7 +64,7 @@ async fn steps(cluster: &Cluster, tracer: Arc<Tracer>) -> Result<(), Setback> {
             sleep(Duration::from_millis(5)).await;
         }
     }
-    sleep(SPREAD).await;
+    sleep(PAUSE_AFTER_FLOOD).await;
 
     let writes = Cell::new(0);
     let rounds = async {

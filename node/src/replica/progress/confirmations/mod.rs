@@ -7,6 +7,7 @@
 //! Acknowledgements say nothing about a node that has just gained a slot, because earlier writes were never sent to
 //! it. Until it has caught up, it is assumed to lack every write that any other owner lacks.
 
+mod gains;
 mod owner;
 mod repairs;
 mod settled;
@@ -20,7 +21,6 @@ use serde::{Deserialize, Serialize};
 use crate::base::lite::is_lite;
 use crate::base::timeouts::Timeouts;
 use crate::cluster::configuration::OwnerProgress;
-use crate::cluster::slot_set::SlotSet;
 use owner::{Owner, just_before};
 pub(crate) use owner::{OwnerSlots, OwnerView};
 use settled::SettledTime;
@@ -151,24 +151,6 @@ impl Confirmations {
         }
     }
 
-    /// Sets the slots of each owner; `None` stands for all slots.
-    pub(crate) fn assign(&mut self, slots_of: impl Fn(ActorId) -> Option<OwnerSlots>, clock: Hlc) {
-        self.assigned = clock;
-        for (actor, owner) in &mut self.owners {
-            let slots = slots_of(*actor);
-            if let (Some(before), Some(now)) = (&owner.slots, &slots)
-                && !(&(&now.owned | &now.former) & &!&before.owned).is_empty()
-                && before != now
-            {
-                // Any slot may be new if the owner was still copying earlier ones, or if this node has missed a configuration.
-                let has_kept_former = owner.progress.was_complete && before.owned == now.former;
-                let gained = if has_kept_former { &now.owned & &!&now.former } else { SlotSet::all() };
-                owner.note_gained(&gained, clock, self.floor, self.settled.get());
-            }
-            owner.slots = slots;
-        }
-    }
-
     pub(crate) fn set_progress(&mut self, owner: ActorId, progress: OwnerProgress) {
         self.owners.get_mut(&owner).into_iter().for_each(|owner| owner.progress = progress);
     }
@@ -176,6 +158,7 @@ impl Confirmations {
     /// Ends an update of the owners, their slots and their progress.
     pub(crate) fn finish_tracking(&mut self, is_joining: bool) {
         self.is_joining = is_joining;
+        self.date_move();
         for owner in self.owners.values_mut() {
             let informed = owner.progress.informed_at;
             owner.follows_since =
@@ -387,6 +370,11 @@ impl Confirmations {
         let connected =
             running.clone().filter(|(actor, owner)| owner.is_connected && self.owns(**actor, slot));
         2 * connected.count() > owners && self.lacking_among(running, slot, writer, time).next().is_none()
+    }
+
+    /// Returns whether a node that holds a slot is disconnected, although it has not stopped.
+    pub(crate) fn has_absent_holder(&self, slot: u16) -> bool {
+        self.holders(slot).any(|(actor, owner)| !owner.is_connected && !self.has_last_report(*actor))
     }
 
     fn holders(&self, slot: u16) -> impl Iterator<Item = (&ActorId, &Owner)> + Clone {

@@ -41,6 +41,8 @@ pub(super) struct Owner {
     /// The nodes that this owner copied from may have lacked writes after this time. `Hlc::MAX` once a repair
     /// has delivered them.
     pub(super) copied_until: Hlc,
+    /// The value of `copied_until` before the latest gain, until that gain is dated.
+    pub(super) copied_before_gain: Option<Hlc>,
     /// Every member has sent it the later writes to all its slots. `Hlc::MAX` until that is known.
     pub(super) routed_after: Hlc,
     /// Since this time it has known each configuration, or has been a member that the others wait for. `Hlc::MAX` while
@@ -93,6 +95,7 @@ impl Owner {
             gained_slots: SlotSet::none(),
             gains_since: clock,
             copied_until: settled,
+            copied_before_gain: None,
             routed_after: Hlc::MAX,
             follows_since: Hlc::MAX,
             unrouted: None,

@@ -11,6 +11,7 @@ use rumour_crdt::Hlc;
 use crate::replica::progress::later;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
+const REPORT_MARGIN: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
 pub(super) struct SettledTime {
@@ -28,6 +29,13 @@ struct Sample {
 impl SettledTime {
     pub(super) fn get(&self) -> Hlc {
         self.current
+    }
+
+    /// Returns the time through which all owners had this node's entries shortly before `time`. The margin covers the
+    /// moment between a member's adoption of a configuration and its report.
+    pub(super) fn before(&self, time: Hlc) -> Hlc {
+        let sample = self.waiting.iter().rfind(|sample| later(sample.taken_at, REPORT_MARGIN) < time);
+        sample.map_or(Hlc::ZERO, |sample| sample.confirmed_until)
     }
 
     pub(super) fn is_sample_due(&self, clock: Hlc) -> bool {

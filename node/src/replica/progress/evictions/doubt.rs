@@ -47,8 +47,8 @@ pub(crate) enum RecallVerdict {
     /// No owner that answered holds the key, but a stale copy may be on an owner that did not answer, or in
     /// flight.
     StaleElsewhere,
-    /// No write is known to be missing from the copies, but their owners cannot vouch for them yet. They must not be
-    /// replaced.
+    /// No write is known to be missing from the copies, but their owners cannot vouch for them yet. A write must not
+    /// start the key from empty.
     Unproven,
     /// The copies lack an evicted write, or await a purge. Writes and confirmations in flight can change that.
     Stale,

@@ -54,6 +54,11 @@ impl Progress {
         self.owners.lock().confirmations.lacking(slot, writer, time).collect()
     }
 
+    /// Returns whether a node that may still have a copy of a slot's keys is disconnected.
+    pub(crate) fn has_absent_holder(&self, slot: u16) -> bool {
+        self.owners.lock().confirmations.has_absent_holder(slot)
+    }
+
     pub(crate) fn owes_purge(&self, owner: ActorId) -> bool {
         self.owners.lock().debts.owes(owner)
     }

@@ -19,3 +19,37 @@ impl Doubt {
         self.write = self.write.by_version();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rumour_crdt::{ActorId, Entry, Hlc, Minter};
+    use rumour_transport::codec;
+
+    use super::super::debts::Debts;
+    use crate::replica::progress::EvictedWrite;
+    use crate::replica::progress::confirmations::{Confirmations, OwnerView};
+
+    #[test]
+    fn debt_lists_versions_or_has_only_its_filter() {
+        let [me, creditor] = [1, 2].map(ActorId::new);
+        let mut confirmations = Confirmations::new(me);
+        confirmations.track(&[OwnerView { actor: creditor, is_connected: true }], Hlc::ZERO);
+        let mut minter = Minter::new(me);
+        let value = Entry::value("value".into(), None, minter.mint(1, None), None);
+        let mut renewed = value.clone();
+        renewed.set_expiry(Some(9), minter.mint(2, None));
+
+        for (values, exact) in [(0, vec![(7, renewed.newest().time, renewed.version())]), (1_000, Vec::new())]
+        {
+            let mut debts = Debts::new(me);
+            debts.add(creditor, 0, 7, me, &EvictedWrite::of(&renewed), Hlc::ZERO);
+            (100..100 + values)
+                .for_each(|hash| debts.add(creditor, 0, hash, me, &EvictedWrite::of(&value), Hlc::ZERO));
+            let debt = debts.handovers(creditor, false, &confirmations).remove(0).debt.for_version_6();
+
+            let encoded = codec::encode(&debt).unwrap();
+            assert_eq!(codec::decode_next::<Vec<(u64, Hlc, u64)>>(&mut &encoded[..]), Ok(exact));
+            assert!(debt.keys.get(7).is_some());
+        }
+    }
+}

@@ -2,11 +2,12 @@
 //!
 //! A purge looks up every key of the store, and a handover compares whole debts, so lookups must be cheap.
 
-use std::hash::{Hash, Hasher};
+use std::hash::{BuildHasher, Hash, Hasher};
+use std::sync::OnceLock;
 
 use hashbrown::HashTable;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use xxhash_rust::xxh3::Xxh3Default;
+use xxhash_rust::xxh3::{Xxh3DefaultBuilder, xxh3_128};
 
 use super::evicted_write::EvictedWrite;
 
@@ -16,6 +17,17 @@ use super::evicted_write::EvictedWrite;
 pub(super) struct WriteTable {
     writes: HashTable<(u64, EvictedWrite)>,
     listed_bytes: usize,
+    /// The sum of the entries' checksums, which does not depend on their order. A debt is offered to many peers between
+    /// two changes.
+    checksum: OnceLock<u128>,
+}
+
+fn checksum_of(hash: u64, write: &EvictedWrite) -> u128 {
+    let mut words = [hash, write.time.bits(), write.writes.version()];
+    if write.is_listed() {
+        words[2] = Xxh3DefaultBuilder::new().hash_one(&write.writes);
+    }
+    xxh3_128(words.map(u64::to_le_bytes).as_flattened())
 }
 
 impl WriteTable {
@@ -38,6 +50,7 @@ impl WriteTable {
 
     /// Adds a write, or merges it with the known write of its key.
     pub(super) fn merge(&mut self, hash: u64, write: &EvictedWrite) {
+        self.checksum.take();
         if let Some((_, known)) = self.writes.find_mut(hash, |(other, _)| *other == hash) {
             self.listed_bytes -= known.writes.heap_bytes();
             known.merge(write);
@@ -58,16 +71,9 @@ impl PartialEq for WriteTable {
 impl Eq for WriteTable {}
 
 impl Hash for WriteTable {
-    /// Sums the entries' checksums, so that their order does not matter.
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        let mut of_entry = Xxh3Default::new();
-        let mut sum = 0_u128;
-        for entry in &self.writes {
-            of_entry.reset();
-            entry.hash(&mut of_entry);
-            sum = sum.wrapping_add(of_entry.digest128());
-        }
-        sum.hash(hasher);
+        let sum = || self.iter().map(|(hash, write)| checksum_of(hash, write)).fold(0, u128::wrapping_add);
+        self.checksum.get_or_init(sum).hash(hasher);
     }
 }
 
@@ -80,7 +86,7 @@ impl Serialize for WriteTable {
 impl<'de> Deserialize<'de> for WriteTable {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let writes = Vec::<(u64, EvictedWrite)>::deserialize(deserializer)?;
-        let mut table = Self { writes: HashTable::with_capacity(writes.len()), listed_bytes: 0 };
+        let mut table = Self { writes: HashTable::with_capacity(writes.len()), ..Self::default() };
         writes.iter().for_each(|(hash, write)| table.merge(*hash, write));
         Ok(table)
     }
@@ -89,11 +95,9 @@ impl<'de> Deserialize<'de> for WriteTable {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::hash::BuildHasher;
 
     use rumour_crdt::{Hlc, WriteSet};
     use rumour_transport::codec;
-    use xxhash_rust::xxh3::Xxh3DefaultBuilder;
 
     use super::*;
 

@@ -30,13 +30,14 @@ pub(crate) struct Purged {
 }
 
 impl PurgeScope<'_> {
-    /// Returns the writes that a copy must contain, unless its epoch or version spares it.
-    fn doubted_write(&self, at: Position, epoch: Hlc, version: impl FnOnce() -> u64) -> Option<EvictedWrite> {
-        // Few keys are in the debt, and only their versions are worth computing.
-        let write = self.debt.keys.get(at.hash).filter(|_| epoch <= self.until)?;
+    /// Returns the writes that a copy must contain, unless its epoch or version spares it. Few keys are in the debt, so
+    /// `read` returns those two only if they are needed.
+    fn doubted_write(&self, at: Position, read: impl FnOnce() -> (Hlc, u64)) -> Option<EvictedWrite> {
+        let write = self.debt.keys.get(at.hash)?;
+        let (epoch, version) = read();
         let is_covered =
             || self.applied.is_some_and(|applied| applied.covers(at.slot, at.hash, epoch, &write));
-        (write.may_be_missing_from(epoch, version()) && !is_covered()).then_some(write)
+        (epoch <= self.until && write.may_be_missing_from(epoch, version) && !is_covered()).then_some(write)
     }
 }
 
@@ -49,26 +50,28 @@ impl Store {
             shard.recent.raise_horizon(slot.into(), scope.debt.until());
         }
         let (mut outdated, mut undecided) = (Vec::new(), Vec::new());
-        let mut sort = |hash, epoch: Hlc, version: &dyn Fn() -> u64| {
-            let at = Position { slot, hash };
-            match scope.doubted_write(at, epoch, version) {
-                None => {}
-                Some(write)
-                    if write.is_listed() || write.writes.epoch().is_some_and(|own| own.time == epoch) =>
-                {
-                    undecided.push(at);
-                }
-                Some(_) => outdated.push(at),
-            }
+        let mut sort = |at, write: EvictedWrite, newest: Hlc| {
+            // A write to the copy may have outlived the debt's epoch.
+            let may_matter =
+                write.is_listed() || write.writes.epoch().is_some_and(|epoch| epoch.time <= newest);
+            if may_matter { undecided.push(at) } else { outdated.push(at) }
         };
         let (copies, actors) = (shard.slot(usize::from(slot) % SLOTS_PER_SHARD), shard.actors());
         for record in copies.records() {
             purged.searched += 1;
-            sort(self.digest_key.key_hash(record.key()), record.stamp(actors).time, &|| {
-                record.version(actors)
-            });
+            let at = Position { slot, hash: self.digest_key.key_hash(record.key()) };
+            if let Some(write) =
+                scope.doubted_write(at, || (record.stamp(actors).time, record.version(actors)))
+            {
+                sort(at, write, record.newest(actors).time);
+            }
         }
-        copies.on_disk.all().iter().for_each(|one| sort(one.hash, one.epoch, &|| one.version));
+        for one in copies.on_disk.all() {
+            let at = Position { slot, hash: one.hash };
+            if let Some(write) = scope.doubted_write(at, || (one.epoch, one.version)) {
+                sort(at, write, one.epoch);
+            }
+        }
 
         outdated.into_iter().for_each(|at| self.drop_if_outdated(&mut shard, at, scope, purged));
         undecided
@@ -95,7 +98,7 @@ impl Store {
         let actors = shard.actors();
         shard.slot(usize::from(at.slot) % SLOTS_PER_SHARD).find_hash(&self.digest_key, at.hash).find(
             |record| {
-                let write = scope.doubted_write(at, record.stamp(actors).time, || record.version(actors));
+                let write = scope.doubted_write(at, || (record.stamp(actors).time, record.version(actors)));
                 write.is_some_and(|write| !record.read(actors, |entry| write.is_within(entry)))
             },
         )
@@ -115,7 +118,7 @@ impl Store {
             None => {}
         }
         let on_disk = shard.slot(slot % SLOTS_PER_SHARD).on_disk(at.hash);
-        if on_disk.is_some_and(|one| scope.doubted_write(at, one.epoch, || one.version).is_some()) {
+        if on_disk.is_some_and(|one| scope.doubted_write(at, || (one.epoch, one.version)).is_some()) {
             let mut open = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
             purged.dropped += self.unlist_lost(&mut open, |one| one.hash == at.hash) as u64;
         }

@@ -64,7 +64,7 @@ pub(super) async fn probe_hot_keys(stage: &mut Stage) -> Checked {
     cold.retain(|key| stage.cluster.owners_of(key).contains(&reader));
     cache.get_many(&cold).await?;
     for key in cold.iter().take(3) {
-        cache.set(key.clone(), "value").if_absent().await?;
+        cache.set(key.clone(), "value").await?;
     }
     meter.read().require_none("a miss at an owner is local", &[Count::ReadRequests])?;
     // Evictions that owners have not confirmed by now would become debts.
