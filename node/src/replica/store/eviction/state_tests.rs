@@ -6,7 +6,7 @@ use rand::{RngExt, SeedableRng};
 use rumour_crdt::{Entry, Minter};
 
 use crate::engine::testing::{engine_in, engine_within};
-use crate::engine::{Condition, End, Engine, SetExpiry, SetOptions};
+use crate::engine::{Access, Condition, End, Engine, SetExpiry, SetOptions};
 use crate::replica::namespace::NamespaceSettings;
 use crate::replica::source::journal;
 use crate::replica::store::tests::{get, limited, write};
@@ -108,8 +108,8 @@ fn pinned_values_displace_no_state() {
     assert_eq!((store.admits_writes(), store.len()), (true, 301));
 }
 
-#[test]
-fn namespace_keeps_state_within_a_quarter_of_its_own_limit() {
+#[tokio::test(start_paused = true)]
+async fn namespace_keeps_state_within_a_quarter_of_its_own_limit() {
     let replica = engine_in(1, 1_000_000, &[NamespaceSettings::new("a", "a:").max_memory(LIMIT)]);
     let engine = replica.engine();
     let locks = || (0..500).map(|number| format!("a:lock{number}"));
@@ -117,7 +117,10 @@ fn namespace_keeps_state_within_a_quarter_of_its_own_limit() {
     flood(&engine);
     assert!(locks().all(|key| engine.exists(key.as_bytes())));
 
-    (0..6_000).for_each(|number| set_if_absent(&engine, &format!("a:more{number}"), 100, LATER));
+    for key in (0..6_000).map(|number| format!("a:more{number}")) {
+        let _pinned = engine.recall([key.as_bytes()], Access::Write).await;
+        set_if_absent(&engine, &key, 100, LATER);
+    }
     assert!(engine.len() < LIMIT as usize / 150, "{} keys", engine.len());
     assert!(replica.store.stale_cells().is_empty());
 }
