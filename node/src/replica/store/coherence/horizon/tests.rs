@@ -110,6 +110,19 @@ fn value_without_an_expiry_is_discarded_only_if_a_later_write_to_its_key_was_evi
     }
 }
 
+#[test]
+fn discarded_delta_does_not_refuse_a_later_value_without_an_expiry() {
+    let store = store_of(ME, EvictionPolicy::VolatileTtl);
+    store.inherit_horizon(slot_of(KEY), at(500), at(500), SlotContents::Served);
+    let stamp = Stamp { time: at(200), actor: WRITER, seq: 200 };
+    let delta = Entry::grounded(None, Kind::Set, stamp).with_contents(Contents::delta(Kind::Set));
+    assert_eq!(send(&store, delta, WRITER, 200), Applied::Discarded);
+
+    send(&store, value("lasting", 201), OTHER, 201);
+
+    assert_eq!(get(&store, KEY, 0), Some("lasting".into()));
+}
+
 /// Such an eviction waits for a confirmation of the time at which it happened.
 #[test]
 fn eviction_of_a_queued_write_does_not_refuse_a_later_value_without_an_expiry() {
