@@ -53,12 +53,21 @@ pub(super) struct SessionFacts {
     pub(super) lacks_unlogged: bool,
     /// The offsets of the log that the peer lacks, if it is linked.
     pub(super) undelivered: Option<Range<u64>>,
+    /// The offset at which the peer has the large keys that sessions have handed to the log.
+    pub(super) handed_until: u64,
 }
 
 impl SessionFacts {
     /// Returns whether keys are evicted and the peer is near. A late repair then loses keys, and duplicates are cheap.
     fn is_repair_urgent(&self) -> bool {
         self.has_evicted_keys && !self.is_far
+    }
+
+    /// Returns whether the peer's repairs keep the log busy. They request every unconfirmed key that the peer has
+    /// evicted, and this node's writes may stay unconfirmed until its own repair has run.
+    fn is_log_kept_busy(&self) -> bool {
+        self.has_evicted_keys
+            && self.undelivered.as_ref().is_some_and(|offsets| offsets.start < self.handed_until)
     }
 
     /// Returns whether a copy need not wait for the others. In a full cluster, taking turns would delay slot moves.
@@ -178,7 +187,7 @@ impl SessionGate {
         is_reported: bool,
         now: Instant,
     ) -> bool {
-        if self.is_urgent(facts, now) || facts.is_repair_urgent() {
+        if self.is_urgent(facts, now) || facts.is_repair_urgent() || facts.is_log_kept_busy() {
             return false;
         }
         is_reported || self.has_backlog(facts, now)
@@ -471,6 +480,7 @@ mod tests {
             has_evicted_keys: true,
             lacks_unlogged: false,
             undelivered: Some(0..100),
+            handed_until: 0,
         }
     }
 
@@ -508,6 +518,8 @@ mod tests {
         assert!(gate.must_await_backlog(&facts(), false, now));
         assert!(!gate.must_await_backlog(&SessionFacts { is_moving: true, ..facts() }, true, now));
         assert!(!gate.must_await_backlog(&SessionFacts { is_far: false, ..facts() }, true, now));
+        let handing = |handed_until| SessionFacts { undelivered: Some(10..20), handed_until, ..facts() };
+        assert_eq!([10, 11].map(|until| gate.must_await_backlog(&handing(until), true, now)), [true, false]);
         gate.handle_urgent_request(now);
         assert!(!gate.must_await_backlog(&facts(), true, now));
         assert!(gate.must_await_backlog(&facts(), false, now + URGENCY_LIFETIME));

@@ -262,6 +262,7 @@ impl SyncService {
             has_evicted_keys: self.replica.store.has_evicted_keys(),
             lacks_unlogged: self.replica.fanout.lacks_unlogged(link.node()),
             undelivered: self.replica.fanout.undelivered(link.node()),
+            handed_until: self.replica.fanout.handed_until(link.node()),
         }
     }
 
