@@ -20,7 +20,7 @@ use crate::cluster::slot_set::SlotSet;
 use crate::protocols::reads::ReadKey;
 use crate::protocols::replication::LARGE_ENTRY_BYTES;
 use crate::replica::Replica;
-use crate::replica::progress::CollectedKey;
+use crate::replica::progress::{CollectedKey, MayLack};
 use crate::replica::store::{Copies, EntrySender, Found};
 
 /// Maximum number of requests whose entries are not fully merged. With two, one reply is merged while the
@@ -57,8 +57,8 @@ pub(super) struct Exchange {
     arrived: VecDeque<Arrived>,
     /// Whether to skip every key that the other side may have evicted, even if it has not confirmed the key.
     pub(super) is_routine: bool,
-    /// Whether to skip keys that the peer lacks but has confirmed.
-    peer_may_lack: bool,
+    /// The keys to skip if the peer lacks them but has confirmed them.
+    peer_may_lack: MayLack,
     /// Whether the session ends only after replication has delivered the entries handed to it, and debts are settled.
     pub(super) settles: bool,
     /// The keys that the peer has handed to replication in this session.
@@ -108,7 +108,7 @@ impl Exchange {
             is_slow: false,
             arrived: VecDeque::new(),
             is_routine: false,
-            peer_may_lack: false,
+            peer_may_lack: MayLack::Nothing,
             settles: false,
             handed: BTreeSet::new(),
             large: Vec::new(),
@@ -123,8 +123,7 @@ impl Exchange {
 
     /// Starts the session. `mine` is this node's side, with nothing left out yet.
     pub(super) fn begin(&mut self, replica: &Replica, mine: Side) {
-        self.peer_may_lack =
-            replica.store.has_evicted_keys() && replica.progress().capacity_of(self.actor).may_lack;
+        self.peer_may_lack = replica.store.capacity_of(self.actor).may_lack;
         self.began = mine.until;
         self.mine = mine;
     }
@@ -153,7 +152,7 @@ impl Exchange {
     /// session, a peer that cannot have done so fetches the key itself.
     pub(super) fn may_lack(&self, replica: &Replica, at: Position) -> bool {
         self.is_routine && !replica.store.is_exempt_from_eviction(at)
-            || self.peer_may_lack && replica.store.is_confirmed_for(self.actor, at)
+            || replica.store.may_omit_for(self.actor, self.peer_may_lack, at)
     }
 
     /// Handles a key that only the peer holds.

@@ -1,59 +1,39 @@
 //! Compares all keys of some slots one by one. Used when most of the keys differ.
 
-use std::collections::VecDeque;
-
 use rumour_crdt::reconcile::Position;
 
 use super::exchange::Exchange;
 use super::messages::SyncReply;
 use super::{OUT_OF_ORDER, SyncRequest};
 use crate::cluster::slot::SLOTS;
+use crate::cluster::slot_set::SlotSet;
 use crate::replica::Replica;
 use crate::replica::store::compare_versions;
 
-/// Maximum number of slots in one listing request.
-const SLOTS_LIMIT: usize = 1024;
-
 /// The state of a key listing.
 pub(super) struct Listing {
-    /// Slots that have not been requested yet.
-    slots: VecDeque<u16>,
-    /// The request in flight.
-    asked: Option<Part>,
-    /// The remainder that did not fit into the latest reply.
-    rest: Option<Part>,
-}
-
-/// The slots of one request, and the position to start from.
-struct Part {
-    slots: Vec<u16>,
-    from: Position,
+    slots: SlotSet,
+    /// The start of the next page, unless that is requested or the listing has ended.
+    next: Option<Position>,
+    /// The start of the page that is requested.
+    asked: Option<Position>,
 }
 
 impl Listing {
-    /// Creates a listing of `slots`, which must be sorted.
-    pub(super) fn new(slots: &[u16]) -> Self {
-        Self { slots: slots.iter().copied().collect(), asked: None, rest: None }
+    pub(super) fn new(slots: SlotSet) -> Self {
+        let next = slots.iter().next().map(|slot| Position { slot, hash: 0 });
+        Self { slots, next, asked: None }
     }
 
     /// Returns whether more keys remain to be listed.
     pub(super) fn goes_on(&self) -> bool {
-        self.asked.is_some() || self.rest.is_some() || !self.slots.is_empty()
+        self.asked.is_some() || self.next.is_some()
     }
 
     /// Returns the next request, or `None` if one is in flight or all slots have been listed.
     pub(super) fn request(&mut self) -> Option<SyncRequest> {
-        if self.asked.is_some() {
-            return None;
-        }
-        let part = self.rest.take().or_else(|| {
-            let count = self.slots.len().min(SLOTS_LIMIT);
-            let slots: Vec<u16> = self.slots.drain(..count).collect();
-            let from = Position { slot: *slots.first()?, hash: 0 };
-            Some(Part { slots, from })
-        })?;
-        let Part { slots, from } = self.asked.insert(part);
-        Some(SyncRequest::Versions { slots: slots.clone(), from: *from })
+        let from = *self.asked.insert(self.next.take()?);
+        Some(SyncRequest::Versions { slots: self.slots.clone(), from })
     }
 
     /// Compares the peer's sorted listing with the local one, and queues the differences in `exchange`.
@@ -64,16 +44,15 @@ impl Listing {
         exchange: &mut Exchange,
     ) -> Result<(), &'static str> {
         let SyncReply::Versions { items: theirs, next } = reply else { return Err(OUT_OF_ORDER) };
-        let Some(Part { slots, from }) = self.asked.take() else { return Err(OUT_OF_ORDER) };
+        let from = self.asked.take().ok_or(OUT_OF_ORDER)?;
         if theirs.iter().any(|item| usize::from(item.at.slot) >= SLOTS) {
             return Err("the message names slots that do not exist");
         }
         if !theirs.is_sorted() || next.is_some_and(|next| next <= from) {
             return Err("the listing is out of order");
         }
-        // Visit only the slots that the reply covers. With many keys, these are a few of the thousand
-        // requested.
-        let reached = slots.clone().into_iter().take_while(|slot| next.is_none_or(|next| *slot <= next.slot));
+        // Visit only the slots that the reply covers. With many keys, these are a few of those requested.
+        let reached = self.slots.iter().take_while(|slot| next.is_none_or(|next| *slot <= next.slot));
         let listings: [&mut dyn Iterator<Item = _>; 2] = [
             &mut replica.store.versions(reached, from, replica.clock.due_ms()),
             &mut theirs.into_iter().filter(|item| item.at >= from),
@@ -91,7 +70,7 @@ impl Listing {
                 }
             }
         }
-        self.rest = next.map(|from| Part { slots, from });
+        self.next = next;
         Ok(())
     }
 }
@@ -113,7 +92,7 @@ mod tests {
         for differs in [false, true] {
             let actor = ActorId::new(there.incarnation);
             let (mut listing, mut exchange) =
-                (Listing::new(&[slot]), Exchange::new(there.node.clone(), actor, false));
+                (Listing::new(SlotSet::from_iter([slot])), Exchange::new(there.node.clone(), actor, false));
             let theirs =
                 |item: &VersionItem| VersionItem { at: item.at, version: item.version ^ u64::from(differs) };
             for end in [2, 4, 6] {

@@ -6,6 +6,7 @@ use rumour_crdt::{ActorId, Entry, Hlc, Stamp};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::configuration::Common;
+use crate::cluster::slot_set::SlotSet;
 use crate::protocols::peers::{Rpc, VERSION_6};
 use crate::replica::progress::{Capacity, CollectedKey, Confirmed, Debt, OwnerTable};
 use crate::replica::store::VersionItem;
@@ -20,8 +21,8 @@ pub(crate) enum SyncRequest {
     Root { clock: Hlc, terms: Terms, compared: Bytes },
     /// Narrows down where the two nodes differ.
     Compare { common: Common, compared: Bytes },
-    /// Requests the versions of the keys in `slots`, starting at `from`.
-    Versions { slots: Vec<u16>, from: Position },
+    /// The form of [`Versions`](Self::Versions) in wire version 6.
+    VersionsOfVersion6 { slots: Vec<u16>, from: Position },
     /// Sends `entries`, requests the entries in `want`, and reports the receiver's deleted keys in `gone`.
     /// The sender also wants each merge result that differs from the entry that it sent.
     Exchange {
@@ -35,6 +36,8 @@ pub(crate) enum SyncRequest {
     /// Ends the session. The receiver has seen all that the sender held at the sender's time `until`, and
     /// other owners' data as far as `owners` states.
     Done { until: Hlc, owners: OwnerTable, common: Common, gone: Vec<CollectedKey> },
+    /// Requests the versions of the keys in `slots`, starting at `from`.
+    Versions { slots: SlotSet, from: Position },
 }
 
 impl SyncRequest {

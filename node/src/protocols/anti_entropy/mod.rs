@@ -36,6 +36,7 @@ mod settlement;
 mod side;
 mod sizing;
 mod turns;
+mod version_6;
 
 use std::time::Duration;
 
@@ -203,7 +204,7 @@ fn merge_with(
     mut forward: impl FnMut(&Bytes),
 ) -> Taken {
     let mut taken = Taken::default();
-    let is_full = replica.capacity().is_full;
+    let refused_keys = replica.capacity().refuses();
     let floor = replica.store.floor_time();
     let settled_ms = replica.clock.now_ms().saturating_sub(SETTLED_AFTER.as_millis() as u64);
     let mut side_by_side = Vec::with_capacity(PREFETCH_LIMIT);
@@ -218,7 +219,7 @@ fn merge_with(
             let newest = entry.newest();
             entry.dots().for_each(|dot| writers.insert(dot));
             // A full node does not take back a key that it may have evicted, if all owners have had its writes.
-            if is_full
+            if refused_keys.includes(|| entry.expiry().at_ms.is_some())
                 && newest.time <= floor
                 && replica.store.may_have_evicted_since(&key, entry.stamp().time)
             {

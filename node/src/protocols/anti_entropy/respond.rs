@@ -14,6 +14,7 @@ use super::{
 use crate::base::fault_points::Limit;
 use crate::cluster::configuration::Common;
 use crate::cluster::slot::SLOTS;
+use crate::cluster::slot_set::SlotSet;
 use crate::protocols::anti_entropy::messages::RepeatedState;
 use crate::replica::Replica;
 use crate::replica::store::{EntrySender, version_page};
@@ -68,15 +69,8 @@ pub(crate) fn respond(
             let slots = slots(replica, from, &common);
             return Comparing::begin(replica, from, common, &slots, &compared, None);
         }
-        SyncRequest::Versions { slots, from } => {
-            if slots.len() > SLOTS || slots.iter().any(|slot| usize::from(*slot) >= SLOTS) {
-                return Err("no such slot");
-            }
-            let limit = replica.store.fault_points().limit(Limit::SyncVersions, VERSIONS_LIMIT);
-            let (items, next) =
-                version_page(replica.store.versions(slots, from, replica.clock.due_ms()), limit);
-            SyncReply::Versions { items, next }
-        }
+        SyncRequest::Versions { slots, from } => list(replica, &slots, from),
+        SyncRequest::VersionsOfVersion6 { slots, from } => list(replica, &SlotSet::from_iter(slots), from),
         SyncRequest::Exchange { clock, entries, halvings, mut want, gone } => {
             if want.len() > WANT_LIMIT || want.iter().any(|at| usize::from(at.slot) >= SLOTS) {
                 return Err("the request asks for too much, or for a slot that does not exist");
@@ -101,9 +95,9 @@ pub(crate) fn respond(
             let merged = given.into_iter().filter(differs).map(|(at, _)| at);
             let wanted = want.len();
             want.extend(merged);
-            let is_full = replica.store.has_evicted_keys() && replica.progress().capacity_of(from).is_full;
+            let refused_keys = replica.store.capacity_of(from).refuses();
             let is_left_out =
-                |index| is_full && index < wanted && replica.store.is_confirmed_for(from, want[index]);
+                |index| index < wanted && replica.store.may_omit_for(from, refused_keys, want[index]);
             let Collected { entries, answered, handed, .. } =
                 collect(replica, node, &want, halvings, is_left_out);
             let merged = want.split_off(answered.max(wanted));
@@ -125,6 +119,13 @@ pub(crate) fn respond(
         }
     };
     Ok(SyncAnswer::Ready(reply))
+}
+
+fn list(replica: &Replica, slots: &SlotSet, from: Position) -> SyncReply {
+    let limit = replica.store.fault_points().limit(Limit::SyncVersions, VERSIONS_LIMIT);
+    let (items, next) =
+        version_page(replica.store.versions(slots.iter(), from, replica.clock.due_ms()), limit);
+    SyncReply::Versions { items, next }
 }
 
 /// Starts the comparison if both nodes have the same terms.

@@ -6,10 +6,10 @@ use std::time::Duration;
 use rumour_transport::{NodeId, Peer};
 use tokio::time::{Instant, timeout};
 
-use super::SyncRequest;
 use super::messages::SyncReply;
+use super::{SyncRequest, version_6};
 use crate::base::timeouts::SYNC_STALL_TIMEOUT;
-use crate::protocols::peers::{PeerError, Rpc, version_6};
+use crate::protocols::peers::{PeerError, Rpc};
 use crate::replica::Replica;
 
 /// The interval at which a message that waits for the log checks whether that is still of use.
@@ -39,9 +39,7 @@ pub(super) async fn ask(
     if request.shows_state() {
         await_units(replica, link.node(), Some(link)).await?;
     }
-    if let SyncRequest::Exchange { entries, .. } = &mut request {
-        version_6::unmark_for(link, entries.iter_mut().map(|(_, entry)| entry));
-    }
+    version_6::adapt_for(link, &mut request);
     let (reply, bytes) = if is_bulk(&request) {
         request.transfer_counted(link, SYNC_STALL_TIMEOUT).await?
     } else {

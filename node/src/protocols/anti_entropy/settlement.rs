@@ -18,7 +18,7 @@ use crate::cluster::slot::SLOTS;
 use crate::protocols::peers::{PeerError, Rpc, Serve, actor_of, malformed, unavailable, version_6};
 use crate::replica::NEW_OWNER_GRACE;
 use crate::replica::outbox::HandoffStatus;
-use crate::replica::progress::{Handover, later};
+use crate::replica::progress::{Handover, MayLack, later};
 use crate::replica::store::{PurgeScope, Purged, SlotContents};
 
 /// How long the end of a repair waits for recent evictions to be confirmed, before it turns them into debts.
@@ -39,7 +39,7 @@ impl SyncService {
     /// Settles with a peer: each side sends its debts.
     pub(super) async fn settle_with(&self, peer: &Peer, stage: Stage) -> Result<(), PeerError> {
         self.peers.track_owners();
-        let request = self.settlement(stage);
+        let request = self.settlement(peer, stage);
         let (paid, reply) = tokio::join!(self.pay(peer, stage), request.transfer(peer, SYNC_STALL_TIMEOUT));
         self.receive_settlement(actor_of(peer), &reply?).await?;
         paid
@@ -50,12 +50,12 @@ impl SyncService {
         self.peers.track_owners();
         self.receive_settlement(actor_of(peer), request).await?;
         self.pay(peer, request.stage).await?;
-        Ok(self.settlement(request.stage))
+        Ok(self.settlement(peer, request.stage))
     }
 
-    fn settlement(&self, stage: Stage) -> Settlement {
+    fn settlement(&self, peer: &Peer, stage: Stage) -> Settlement {
         let store = &self.replica.store;
-        let capacity = self.replica.capacity();
+        let capacity = version_6::capacity_for(peer, self.replica.capacity());
         let has_evicted = store.has_evicted_keys();
         let horizon = if stage == Stage::Repair && has_evicted { store.highest_horizon() } else { Hlc::ZERO };
         let mut reports = Vec::new();
@@ -257,7 +257,10 @@ impl SyncService {
         let is_creditor = handover.creditor == store.actor();
         let capacity = store.capacity();
         // Other owners may hold the current values. A node that does not evict them must get them all.
-        if purged.kept > 0 || purged.dropped > 0 && !capacity.is_full || is_creditor && !capacity.may_lack {
+        if purged.kept > 0
+            || purged.dropped > 0 && capacity.refuses() != MayLack::AnyKey
+            || is_creditor && capacity.may_lack != MayLack::AnyKey
+        {
             self.replica.request_repairs();
         }
         if purged.kept > 0 || is_creditor || purged.dropped > 0 {

@@ -1,4 +1,5 @@
-//! Adapts requests and replies to wire version 6, which refuses the mark of a conditional write, and write sets.
+//! Adapts requests and replies to wire version 6, which refuses the mark of a conditional write, write sets, and a
+//! capacity that depends on the expiry.
 
 use std::borrow::Cow;
 
@@ -6,7 +7,7 @@ use rumour_crdt::Entry;
 use rumour_transport::{Peer, PeerInfo};
 
 use super::{Peers, VERSION_6};
-use crate::replica::progress::{Debt, Doubt};
+use crate::replica::progress::{Capacity, Debt, Doubt, MayLack};
 
 /// Removes the marks from entries that are about to be sent to `peer`, if it does not know them.
 pub(crate) fn unmark_for<'a>(peer: &Peer, entries: impl IntoIterator<Item = &'a mut Entry>) {
@@ -18,6 +19,12 @@ pub(crate) fn unmark_for<'a>(peer: &Peer, entries: impl IntoIterator<Item = &'a 
 /// Returns a debt in the form that `peer` reads.
 pub(crate) fn debt_for<'a>(peer: &Peer, debt: &'a Debt) -> Cow<'a, Debt> {
     if peer.protocol_version() == VERSION_6 { Cow::Owned(debt.for_version_6()) } else { Cow::Borrowed(debt) }
+}
+
+/// Returns this node's capacity in the form that `peer` reads.
+pub(crate) fn capacity_for(peer: &Peer, capacity: Capacity) -> Capacity {
+    let is_unknown = peer.protocol_version() == VERSION_6 && capacity.may_lack == MayLack::ExpiringKeys;
+    if is_unknown { capacity.taking_all() } else { capacity }
 }
 
 impl Peers {

@@ -54,7 +54,7 @@ use evidence::OwnerKnowledge;
 use merged_writes::MergedWrites;
 use watermarks::Watermarks;
 
-pub(crate) use confirmations::{ANY_WRITER, Capacity, Confirmed};
+pub(crate) use confirmations::{ANY_WRITER, Capacity, Confirmed, MayLack};
 pub(crate) use evictions::debts::{Debt, Handover};
 pub(crate) use evictions::doubt::{Doubt, OwnerCopy, RecallAnswers, RecallVerdict};
 pub(crate) use evictions::evicted_write::EvictedWrite;

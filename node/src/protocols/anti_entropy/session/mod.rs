@@ -203,7 +203,7 @@ impl SyncSession {
     /// configuration at its end.
     pub(crate) fn over_former(mut self, replica: &Replica, slots: &SlotSet) -> Self {
         self.basis.common = replica.cluster.lock().common(replica.incarnation, self.peer.get());
-        let phase = Phase::Listing { listing: Listing::new(&Vec::from_iter(slots.iter())), parked_due: None };
+        let phase = Phase::Listing { listing: Listing::new(slots.clone()), parked_due: None };
         Self { scope: SyncScope::Former, phase, has_only_roots: false, ..self }
     }
 
@@ -286,7 +286,8 @@ impl SyncSession {
                     let unresolved = comparison.to_list();
                     replica.counters.sync_slots_listed.add(unresolved.len() as u64);
                     self.exchange.report.listed = unresolved.len() as u64;
-                    self.phase = Phase::Listing { listing: Listing::new(unresolved), parked_due: None };
+                    let listing = Listing::new(unresolved.iter().copied().collect());
+                    self.phase = Phase::Listing { listing, parked_due: None };
                     Step::Working
                 }
             }),

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::replica::progress::evidence::{DirectAccess, OwnerView};
-use crate::replica::progress::{Capacity, Confirmed};
+use crate::replica::progress::{Capacity, Confirmed, MayLack};
 
 /// Returns a full node and a large node. The large node wrote all keys and knows that the full node has
 /// confirmed them.
@@ -10,13 +10,18 @@ fn full_and_large() -> (Arc<Replica>, Arc<Replica>) {
     let (full, large) = (engine_within(1, WRITTEN_MS, 100_000), engine_at(2, WRITTEN_MS));
     (0..2_000).for_each(|key| set(&large, &format!("k{key}"), "value"));
     large.export().into_iter().for_each(|(key, entry)| _ = full.apply(&key, entry, JUST_SENT));
+    confirm_all(&full, &large, MayLack::AnyKey);
+    (full, large)
+}
+
+/// Lets `large` know that `full` has confirmed its writes, and has no room.
+fn confirm_all(full: &Replica, large: &Replica, may_lack: MayLack) {
     large.store.note_evictions();
     let (clock, confirmations) = (large.clock.send_time(), &mut large.progress().owners().confirmations);
-    confirmations.track(&[OwnerView { actor: actor(&full), is_connected: true }], clock);
-    confirmations.report(actor(&large), &Confirmed([(actor(&full), clock)].into()), clock);
-    confirmations.note_repaired(actor(&full), Hlc::from_bits(clock.bits() + 1));
-    confirmations.set_capacity(actor(&full), Capacity { is_limited: true, may_lack: true, is_full: true });
-    (full.clone(), large.clone())
+    confirmations.track(&[OwnerView { actor: actor(full), is_connected: true }], clock);
+    confirmations.report(actor(large), &Confirmed([(actor(full), clock)].into()), clock);
+    confirmations.note_repaired(actor(full), Hlc::from_bits(clock.bits() + 1));
+    confirmations.set_capacity(actor(full), Capacity { is_limited: true, may_lack, is_full: true });
 }
 
 fn run_scoped(from: &Replica, to: &Replica, scope: SyncScope) -> Report {
@@ -41,6 +46,27 @@ fn repair_sends_a_full_node_only_unconfirmed_writes() {
         run_scoped(from, to, SyncScope::Full);
         assert_eq!(large.counters.sync_entries_sent.get(), 1, "begun by {}", from.node);
         assert_eq!(full.engine().get(b"unconfirmed"), Some("value".into()));
+    }
+}
+
+#[test]
+fn repair_sends_a_node_that_evicts_by_expiry_only_the_keys_without_one() {
+    for begun_by_large in [true, false] {
+        let (full, large) = (engine_within(1, WRITTEN_MS, 100_000), engine_at(2, WRITTEN_MS));
+        for key in 0..2_000 {
+            large
+                .engine()
+                .set_borrowed(format!("k{key}").as_bytes(), b"value", Some(2 * WRITTEN_MS))
+                .unwrap();
+        }
+        set(&large, "persistent", "value");
+        confirm_all(&full, &large, MayLack::ExpiringKeys);
+        let (from, to) = if begun_by_large { (&large, &full) } else { (&full, &large) };
+
+        run_scoped(from, to, SyncScope::Full);
+
+        assert_eq!(large.counters.sync_entries_sent.get(), 1, "begun by {}", from.node);
+        assert_eq!(full.engine().get(b"persistent"), Some("value".into()));
     }
 }
 

@@ -203,7 +203,6 @@ fn invalid_requests_and_replies_change_nothing() {
     let hostile = [
         compare(b""),
         compare(&[2; 20]),
-        SyncRequest::Versions { slots: vec![u16::MAX], from: Position { slot: 0, hash: 0 } },
         exchange(Hlc::ZERO, vec![], vec![Position { slot: u16::MAX, hash: 0 }]),
     ];
     for request in hostile {

@@ -7,6 +7,7 @@
 //! Acknowledgements say nothing about a node that has just gained a slot, because earlier writes were never sent to
 //! it. Until it has caught up, it is assumed to lack every write that any other owner lacks.
 
+mod capacity;
 mod gains;
 mod owner;
 mod repairs;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::lite::is_lite;
 use crate::base::timeouts::Timeouts;
 use crate::cluster::configuration::OwnerProgress;
+pub(crate) use capacity::{Capacity, MayLack};
 use owner::{Owner, just_before};
 pub(crate) use owner::{OwnerSlots, OwnerView};
 use settled::SettledTime;
@@ -35,17 +37,6 @@ const WRITERS_LIMIT: usize = 2048;
 /// For each owner, the time through which it has all writes of one writer.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Confirmed(pub(crate) BTreeMap<ActorId, Hlc>);
-
-/// A node's memory state, which it reports at the start of a sync session.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Capacity {
-    /// Whether the node may evict.
-    pub(crate) is_limited: bool,
-    /// Whether a repair may omit confirmed keys that the node lacks.
-    pub(crate) may_lack: bool,
-    /// Whether the node is too full to receive those keys even when its own sync session requests them.
-    pub(crate) is_full: bool,
-}
 
 /// One node's knowledge of what the other owners have.
 #[derive(Debug)]
@@ -484,24 +475,6 @@ impl Confirmations {
     /// Returns the local time at which this node first knew an owner, or zero if it does not know it.
     pub(crate) fn met_at(&self, owner: ActorId) -> Hlc {
         self.owners.get(&owner).map_or(Hlc::ZERO, |owner| owner.met)
-    }
-
-    pub(crate) fn capacity(&self, owner: ActorId) -> Capacity {
-        self.owners.get(&owner).and_then(|owner| owner.capacity).unwrap_or_default()
-    }
-
-    pub(crate) fn is_any_limited(&self) -> bool {
-        self.owners.values().filter_map(|owner| owner.capacity).any(|capacity| capacity.is_limited)
-    }
-
-    /// Whether an owner is known to drop nothing in a purge.
-    pub(crate) fn cannot_be_purged(&self, owner: ActorId) -> bool {
-        let is_unlimited = |owner: &Owner| owner.capacity.is_some_and(|capacity| !capacity.is_limited);
-        self.owners.get(&owner).is_some_and(is_unlimited)
-    }
-
-    pub(crate) fn set_capacity(&mut self, owner: ActorId, capacity: Capacity) {
-        self.owners.get_mut(&owner).into_iter().for_each(|owner| owner.capacity = Some(capacity));
     }
 }
 

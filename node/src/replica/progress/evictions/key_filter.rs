@@ -16,9 +16,10 @@ const LISTED_BYTES_LIMIT: usize = 128 * EXACT_LIMIT;
 /// With three probes, one million keys give 0.06 % false positives and three million 1.3 %.
 const FILTER_BYTES: usize = 4 << 20;
 const PROBES: u64 = 3;
-/// A set with this many keys, or bytes of listed writes, counts as large, because sending it takes several datagrams.
-const LARGE_KEYS_MIN: usize = 200;
-const LARGE_LISTED_BYTES_MIN: usize = 16 * 1024;
+/// A set of this size counts as large, because it does not fit into one datagram.
+const LARGE_BYTES_MIN: usize = 1_000;
+/// The encoded size of a key's hash, time and version.
+const KEY_BYTES: usize = 27;
 
 /// Keys by their hashes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -83,9 +84,7 @@ impl KeyHashFilter {
     }
 
     pub(crate) fn is_large(&self) -> bool {
-        !self.bits.is_empty()
-            || self.exact.len() >= LARGE_KEYS_MIN
-            || self.exact.listed_bytes() >= LARGE_LISTED_BYTES_MIN
+        self.bits.len() + self.exact.len() * KEY_BYTES + self.exact.listed_bytes() >= LARGE_BYTES_MIN
     }
 
     /// Whether a filter that a peer sent can be used.

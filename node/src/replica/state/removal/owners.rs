@@ -248,7 +248,7 @@ impl Replica {
     /// everything.
     pub(crate) fn capacity(&self) -> Capacity {
         let capacity = self.store.capacity();
-        if self.is_filling() { Capacity { may_lack: false, is_full: false, ..capacity } } else { capacity }
+        if self.is_filling() { capacity.taking_all() } else { capacity }
     }
 
     /// Returns the time up to which a peer has received, or been purged of, everything that this node holds.
@@ -274,17 +274,18 @@ mod tests {
     use super::*;
     use crate::cluster::placement::testing::name;
     use crate::engine::testing::engine_within;
+    use crate::replica::progress::MayLack;
 
     #[test]
     fn node_may_lack_keys_only_while_it_copies_no_slots() {
         let replica = engine_within(1, 1_000_000, 1_000_000);
         let slots = |slots: &[u16]| slots.iter().copied().collect::<SlotSet>();
-        assert_eq!(replica.capacity(), Capacity { is_limited: true, may_lack: false, is_full: false });
+        assert_eq!(replica.capacity(), Capacity { is_limited: true, ..Capacity::default() });
         replica.filling.lock().finish();
-        assert!(replica.capacity().may_lack);
+        assert_eq!(replica.capacity().may_lack, MayLack::AnyKey);
         replica.filling.lock().gain(&slots(&[1, 2]));
         replica.filling.lock().record_filled(&slots(&[2, 3]));
-        assert!(!replica.capacity().may_lack);
+        assert_eq!(replica.capacity().may_lack, MayLack::Nothing);
         assert_eq!(replica.filling.lock().unfilled, slots(&[1]));
     }
 

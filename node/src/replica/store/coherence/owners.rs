@@ -9,9 +9,9 @@ use rumour_crdt::{ActorId, Hlc};
 use super::horizon::LossCause;
 use crate::base::database::{JOURNAL, database_of};
 use crate::cluster::slot_set::SlotSet;
-use crate::replica::progress::Capacity;
+use crate::replica::progress::{Capacity, MayLack};
 use crate::replica::store::layout::record::Record;
-use crate::replica::store::{SHARDS, SLOTS_PER_SHARD, Store};
+use crate::replica::store::{EvictionPolicy, SHARDS, SLOTS_PER_SHARD, Store};
 
 /// The contents of a slot when this node starts to fill it from a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,12 +49,26 @@ impl Store {
 
     /// Returns the memory status that this node reports to its peers, except while it is being filled.
     pub(crate) fn capacity(&self) -> Capacity {
-        let may_lack = self.evicts_any() && self.disk().is_none();
+        let may_lack = if self.memory.limit.bytes.is_none() || self.disk().is_some() {
+            MayLack::Nothing
+        } else {
+            match self.memory.limit.policy {
+                EvictionPolicy::NoEviction => MayLack::Nothing,
+                EvictionPolicy::AllKeysLru | EvictionPolicy::AllKeysLfu => MayLack::AnyKey,
+                EvictionPolicy::VolatileTtl => MayLack::ExpiringKeys,
+            }
+        };
         Capacity {
             is_limited: self.is_eviction_enabled(),
             may_lack,
-            is_full: may_lack && self.memory.is_nearly_full(),
+            is_full: may_lack != MayLack::Nothing && self.memory.is_nearly_full(),
         }
+    }
+
+    /// Returns the memory status that a peer has reported. Until a node has evicted, every peer takes all keys.
+    pub(crate) fn capacity_of(&self, peer: ActorId) -> Capacity {
+        let capacity = self.progress.capacity_of(peer);
+        if self.has_evicted_keys() { capacity } else { capacity.taking_all() }
     }
 
     /// Returns whether this node or `peer` may evict, or any node has evicted.
@@ -167,6 +181,12 @@ impl Store {
         if !shard.slot(slot % SLOTS_PER_SHARD).on_disk.all().is_empty() {
             shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD).unlist_where(|_| true);
         }
+    }
+
+    /// Returns whether a repair may leave the entry at this position out, because `owner` has had it and `may_lack` it.
+    pub(crate) fn may_omit_for(&self, owner: ActorId, may_lack: MayLack, at: Position) -> bool {
+        let expires = || self.record_at(at, |record, _| record.has_expiry()) == Some(true);
+        may_lack.includes(expires) && self.is_confirmed_for(owner, at)
     }
 
     /// Returns whether `owner` has confirmed every write in the entry at this position.

@@ -6,7 +6,7 @@ use crate::cluster::configuration::OwnerProgress;
 use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
 use crate::replica::progress::evidence::{DirectAccess, OwnerView};
-use crate::replica::progress::{Capacity, Confirmed};
+use crate::replica::progress::{Capacity, Confirmed, MayLack};
 use crate::replica::store::tests::{at, get, store_with, write};
 use crate::replica::store::{
     Applied, Delivery, EntrySender, Hooks, MemoryLimit, PurgeScope, Purged, SlotContents, WriteOrigins,
@@ -371,13 +371,15 @@ fn absence_is_noted_without_a_recall_only_if_the_key_cannot_be_elsewhere() {
 #[test]
 fn policy_decides_which_keys_a_node_may_lack() {
     for (policy, is_limited, may_lack) in [
-        (EvictionPolicy::NoEviction, false, false),
-        (EvictionPolicy::VolatileTtl, true, false),
-        (EvictionPolicy::AllKeysLru, true, true),
+        (EvictionPolicy::NoEviction, false, MayLack::Nothing),
+        (EvictionPolicy::VolatileTtl, true, MayLack::ExpiringKeys),
+        (EvictionPolicy::AllKeysLru, true, MayLack::AnyKey),
     ] {
         let store = store_of(ME, policy);
         assert_eq!(store.capacity(), Capacity { is_limited, may_lack, is_full: false });
-        assert_eq!([true, false].map(|expires| store.may_evict(KEY, || expires)), [is_limited, may_lack]);
+        for expires in [true, false] {
+            assert_eq!(store.may_evict(KEY, || expires), may_lack.includes(|| expires));
+        }
         assert_eq!([store.may_any_evict(), store.counts_changes()], [is_limited; 2]);
         store.progress().set_capacity(WRITER, Capacity { is_limited: true, ..Capacity::default() });
         assert_eq!([WRITER, OTHER].map(|peer| store.may_either_evict(peer)), [true, is_limited]);
