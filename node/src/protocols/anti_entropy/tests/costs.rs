@@ -55,7 +55,7 @@ async fn session_costs_match_the_snapshot() {
         "4 requests, 1 entries sent, 1 received, 353 bytes beside them",
         "4 requests, 10 entries sent, 10 received, 894 bytes beside them",
         "4 requests, 1000 entries sent, 1000 received, 43143 bytes beside them",
-        "20 requests, 0 entries sent, 10000 received, 380011 bytes beside them",
+        "6 requests, 0 entries sent, 10000 received, 335807 bytes beside them",
     ];
     assert_eq!(costs(10_000), few);
     if effort() > 1 {

@@ -1,6 +1,5 @@
 use super::*;
 use crate::base::lite::new_incarnation;
-use crate::cluster::slot_set::SlotSet;
 
 const ME: ActorId = ActorId::new(1);
 const WRITER: ActorId = ActorId::new(2);
