@@ -14,6 +14,8 @@ const WRITE_OVERHEAD_BYTES: u64 = 500;
 const KEY_OVERHEAD_BYTES: u64 = 100;
 /// The bytes with which two nodes recover if they have no keys: a handshake, the primaries and the progress of all slots.
 const RECOVERY_OVERHEAD_BYTES: u64 = 200_000;
+/// The bytes with which a debt names a key.
+const DEBT_KEY_BYTES: u64 = 30;
 
 /// The causes of a run's traffic.
 #[derive(Debug)]
@@ -22,6 +24,7 @@ struct Causes {
     seconds: u64,
     /// The faults and the starts of nodes.
     disruptions: u64,
+    has_evicted: bool,
     volume: WriteVolume,
 }
 
@@ -33,17 +36,21 @@ impl Causes {
         let background = self.nodes * self.seconds * LINK_BYTES_PER_SECOND;
         let replication = written_bytes + writes * WRITE_OVERHEAD_BYTES;
         let refill = data_bytes + keys * KEY_OVERHEAD_BYTES + RECOVERY_OVERHEAD_BYTES;
-        (self.nodes - 1) * (background + replication + self.disruptions * refill)
+        // Each node hands each peer its debts to all others, so that they survive its crash.
+        let debts = if self.has_evicted { self.nodes * (self.nodes - 1) * keys * DEBT_KEY_BYTES } else { 0 };
+        (self.nodes - 1) * (background + replication + self.disruptions * (refill + debts))
     }
 }
 
 /// Checks all traffic since the run began. `faults` is the number of faults that it has drawn.
 pub(super) fn check(cluster: &Cluster, faults: u32) {
     let world = cluster.world();
+    let has_evicted = cluster.ledger().lock().latest_eviction().is_some();
     let causes = Causes {
         nodes: cluster.all_nodes().count() as u64,
         seconds: world.trace().elapsed_ms().div_ceil(1_000),
         disruptions: u64::from(faults) + cluster.starts(),
+        has_evicted,
         volume: cluster.ledger().lock().write_volume(),
     };
     let bytes = world.network().traffic().delivered_bytes;
