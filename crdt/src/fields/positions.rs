@@ -129,7 +129,7 @@ impl<P: Payload> Fields<P> {
 
     /// Iterates over the elements that [`plain`](Self::plain) omits, including the invisible ones.
     pub(crate) fn table_fields(&self) -> impl Iterator<Item = Cow<'_, Field<P>>> {
-        self.fields.members().map(|member| member.field())
+        self.fields.members().map(Member::field)
     }
 
     /// Returns the place that a position has or would get, and its element. Returns `None` unless that is plain or

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::observed::{Observed, insert_sorted, places_within};
-use crate::counter::ShareVersion;
+use crate::contents::Contents;
+use crate::counter::{Counter, ShareVersion};
 use crate::{Data, Dot, Entry, Fields, Kind, Payload, Stamp};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -35,7 +36,7 @@ impl Listing {
             latest: entry.last_contribution(),
             expiry: register.and_then(|register| register.stamps().last()).unwrap_or(entry.stamp),
             rival_expiries: Observed::default(),
-            kind: entry.contents().map(|contents| contents.kind()),
+            kind: entry.contents().map(Contents::kind),
             puts: Observed::default(),
             put_expiries: Vec::new(),
             shares: Vec::new(),
@@ -43,7 +44,7 @@ impl Listing {
         if let Some((seen, held)) = register.and_then(|register| register.rival_dots()) {
             listing.rival_expiries = Observed { seen: seen.clone(), held: held.collect() };
         }
-        match entry.contents().map(|contents| contents.data()) {
+        match entry.contents().map(Contents::data) {
             None => {}
             Some(Data::Counter(counter)) => listing.shares.extend(counter.share_versions()),
             Some(Data::Values(fields) | Data::Map(fields)) => listing.add_elements(fields),
@@ -65,7 +66,7 @@ impl Listing {
                 self.puts.held.push(put.stamp.dot());
                 self.put_expiries.extend(put.expiry_change().map(|change| (put.stamp.dot(), change)));
             }
-            self.shares.extend(field.counter().into_iter().flat_map(|counter| counter.share_versions()));
+            self.shares.extend(field.counter().into_iter().flat_map(Counter::share_versions));
         }
     }
 
