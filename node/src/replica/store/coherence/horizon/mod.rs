@@ -231,7 +231,7 @@ impl Store {
             record.read(shard.actors(), |state| Doubt::resolve_by_state(&mut doubts, state));
         } else if !doubts.is_empty() {
             self.pins.with(hash, |pin| {
-                pin.unproven.iter().for_each(|it| Doubt::resolve_by_state(&mut doubts, &it.merged))
+                pin.unproven.iter().for_each(|it| Doubt::resolve_by_state(&mut doubts, &it.merged));
             });
         }
         if !doubts.is_empty() {
