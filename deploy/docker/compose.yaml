@@ -24,7 +24,6 @@ x-settings: &settings
   # For a shared cache, put `RUMOUR_PRESET=` into a file `.env` beside this one.
   RUMOUR_PRESET: ${RUMOUR_PRESET-one-redis}
   RUMOUR_SEEDS: rumour-1:7400,rumour-2:7400,rumour-3:7400
-  RUMOUR_BOOTSTRAP_EXPECT: "2"
   RUMOUR_KEY_FILE: /etc/rumour/cluster.key
   RUMOUR_REDIS: 0.0.0.0:6379
   RUMOUR_REDIS_USERS_FILE: /etc/rumour/users.acl

@@ -11,9 +11,16 @@ use crate::shared::{Greeted, Shared, receive_greeting, send_greeting};
 use crate::stats::{Reason, add};
 use crate::stream::FrameSender;
 use crate::tls::{SERVER_NAME, certified_node};
-use quinn::{Connection, NoneTokenStore};
+use quinn::{Connection, ConnectionError, NoneTokenStore};
+use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+/// The time between two handshakes of one dial. At 2 s, their repeated packets would arrive together.
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(1_800);
 
 /// Returns the peer at `addr`, dialing it if there is no connection yet.
 pub(crate) async fn dial(shared: &Arc<Shared>, addr: SocketAddr) -> Result<Peer, DialError> {
@@ -48,20 +55,36 @@ fn client_config(shared: &Shared) -> quinn::ClientConfig {
     client
 }
 
+/// Runs the TLS handshake. QUIC repeats its first packet after one second, and then doubles that pause. Further attempts
+/// beside the first keep the pause at a second, so that a peer that has just started is contacted quickly.
+async fn connect(
+    shared: &Shared,
+    addr: SocketAddr,
+) -> Result<Result<Connection, ConnectionError>, DialError> {
+    let mut attempts = Vec::new();
+    loop {
+        let connecting = shared.endpoint.connect_with(client_config(shared), addr, SERVER_NAME);
+        attempts.push(connecting.map_err(|error| DialError::Address(error.to_string()))?);
+        let first_outcome = poll_fn(|context| {
+            let mut outcomes = attempts.iter_mut().map(|attempt| Pin::new(attempt).poll(context));
+            outcomes.find(Poll::is_ready).unwrap_or(Poll::Pending)
+        });
+        if let Ok(outcome) = tokio::time::timeout(ATTEMPT_INTERVAL, first_outcome).await {
+            return Ok(outcome);
+        }
+    }
+}
+
 async fn handshake(shared: &Arc<Shared>, addr: SocketAddr) -> Result<Peer, DialError> {
     let held = shared.addresses.hold(addr);
-    let connecting = shared
-        .endpoint
-        .connect_with(client_config(shared), addr, SERVER_NAME)
-        .map_err(|error| DialError::Address(error.to_string()))?;
-    let lost = |error: &quinn::ConnectionError| {
+    let lost = |error: &ConnectionError| {
         let (error, reason) = classify_dial(error);
         if let Some(reason) = reason {
             shared.counters.refuse(reason, addr, &error.to_string());
         }
         error
     };
-    let connection = connecting.await.map_err(|error| lost(&error))?;
+    let connection = connect(shared, addr).await?.map_err(|error| lost(&error))?;
     if shared.tls.agreed_version(&connection).is_none() {
         return Err(refuse(shared, &connection, DialError::RetiredVersion, Reason::WrongVersion));
     }

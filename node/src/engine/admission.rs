@@ -34,7 +34,8 @@ impl Engine {
     }
 
     /// Makes this node and its connected peers start without a [silent seed](Status::silent_seeds), given as
-    /// `HOST:PORT`. They then answer without the data that only this seed has.
+    /// `HOST:PORT`. They then answer without the data that only this seed has. Once no silent seed is left, they found
+    /// a cluster, however few they are.
     ///
     /// # Errors
     /// See [`ForgetError`]. On error, nothing is forgotten.
@@ -42,9 +43,10 @@ impl Engine {
         self.control().ok_or(ForgetError::Stopped)?.forget_seed(seed)
     }
 
-    /// Checks that the node's start waits for no silent seed.
+    /// Checks that the node's start does not wait for every seed, as it does with the preset.
     pub(crate) fn check_seeds(&self) -> Result<(), NotReady> {
-        let seeds = self.control().map_or_default(|control| control.silent_seeds());
+        let control = self.control().filter(|_| self.inner.needs_latest_data());
+        let seeds = control.map_or_default(|control| control.silent_seeds());
         if seeds.is_empty() { Ok(()) } else { Err(NotReady::SilentSeeds { seeds }) }
     }
 
@@ -86,7 +88,7 @@ impl Engine {
     /// Checks that the node is serving.
     ///
     /// # Errors
-    /// [`CacheError::Joining`] or [`CacheError::Closed`].
+    /// [`CacheError::Joining`], [`CacheError::NoCluster`] or [`CacheError::Closed`].
     pub fn check_serving(&self) -> Result<(), CacheError> {
         self.inner.phase.check()
     }
@@ -109,13 +111,6 @@ impl Engine {
     #[must_use]
     pub fn configuration(&self) -> Option<Configuration> {
         self.inner.cluster.lock().configuration().cloned()
-    }
-
-    /// Returns whether this node is known to have no cluster configuration yet. Never waits for a lock, so an
-    /// observer may call it while a shard is locked.
-    #[must_use]
-    pub fn is_unconfigured(&self) -> bool {
-        self.inner.cluster.try_lock().is_some_and(|cluster| cluster.configuration().is_none())
     }
 
     /// Returns at most 256 recent events, oldest first. Conflicts are not included.
@@ -167,6 +162,9 @@ impl Engine {
 
     fn check_joined(&self) -> Result<(), NotReady> {
         self.check_seeds()?;
+        if self.check_serving() == Err(CacheError::NoCluster) && self.configuration().is_none() {
+            return Err(NotReady::NoCluster);
+        }
         self.check_serving()?;
         let cluster = self.inner.cluster.lock();
         if cluster.is_stopping() {

@@ -120,6 +120,9 @@ impl Runtime {
         let is_new =
             self.addresses.dial_plan.lock().failed(addr, error.to_string(), Instant::now(), &mut *rng);
         drop(rng);
+        if *error == DialError::Timeout {
+            self.addresses.dial_plan.lock().skip_backoff(addr, Instant::now());
+        }
         if *error == DialError::Timeout && self.transport.peer_at(addr).is_some() {
             // The peer has connected to this node meanwhile.
             self.addresses.dial_plan.lock().succeeded(addr);

@@ -1,4 +1,4 @@
-//! Joining a cluster: reads the clocks of all reachable peers, fills the store, then starts serving.
+//! Joining a cluster: waits until there is one, reads the clocks of all reachable peers, fills the store, then starts serving.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,10 +29,17 @@ const FILL_STALL_TIMEOUT: Duration = SILENCE_LIMIT;
 impl Runtime {
     pub(super) async fn join_task(self: Arc<Self>) {
         self.snapshots.start_decided().await;
-        self.await_seeds().await;
+        while self.poll_seed_wait() {
+            sleep(JOIN_TICK).await;
+        }
         if self.replica.is_lite() {
             self.await_links().await;
+        } else {
+            self.await_cluster().await;
         }
+        // The wait does not count towards the join deadline.
+        let peers = self.peers.met_owners().into_iter().map(|peer| peer.info().addr);
+        self.joining.lock().resume(peers, Instant::now() + self.tuning.join_patience);
         while !self.replica.is_lite() && !self.may_serve() {
             let has_all_clocks = {
                 let joining = self.joining.lock();
@@ -70,10 +77,6 @@ impl Runtime {
                 "joining timed out: serving before all peers have responded or the store is filled"
             );
         }
-        let is_alone = self.joining.lock().is_alone();
-        if is_alone && let Some(failures) = self.describe_dial_failures() {
-            tracing::warn!("this node serves alone, and keeps trying its seeds: {failures}");
-        }
         self.initialize_clock();
         let joined = Instant::now();
         while self.snapshots.awaits_founders() && joined.elapsed() < FOUNDERS_TIMEOUT {
@@ -81,26 +84,20 @@ impl Runtime {
         }
         self.replica.phase.serve();
         self.report(Reported::Ready).await;
-        self.outcome.send_if_modified(|outcome| {
-            let first = matches!(outcome, Outcome::Joining);
-            if first {
-                *outcome = Outcome::Serving;
-            }
-            first
-        });
+        self.advance_outcome(Outcome::Serving);
         tracing::info!(node = %self.me.node, addr = %self.me.addr, "serving");
         self.replica.emit(Event::Serving);
     }
 
-    /// Waits for the silent seeds. That time does not count towards the join deadline.
-    async fn await_seeds(&self) {
-        while self.poll_seed_wait() {
-            sleep(JOIN_TICK).await;
-        }
-        if self.replica.needs_latest_data() {
-            let peers = self.peers.met_owners().into_iter().map(|peer| peer.info().addr);
-            self.joining.lock().resume(peers, Instant::now() + self.tuning.join_patience);
-        }
+    /// Sets the outcome of the start, unless the node has failed or stopped.
+    pub(super) fn advance_outcome(&self, next: Outcome) {
+        self.outcome.send_if_modified(|outcome| {
+            let is_starting = matches!(outcome, Outcome::Joining | Outcome::Waiting);
+            if is_starting {
+                *outcome = next;
+            }
+            is_starting
+        });
     }
 
     /// Lets a member of a cluster that evicts finish joining after any complete sync session with a serving peer.
@@ -184,11 +181,20 @@ impl Runtime {
         }
     }
 
+    /// Waits until the node serves, or has tried its seeds in vain.
+    pub(crate) async fn started(&self) -> Result<(), NodeError> {
+        self.await_outcome(|outcome| !matches!(outcome, Outcome::Joining)).await
+    }
+
     pub(crate) async fn ready(&self) -> Result<(), NodeError> {
+        self.await_outcome(|outcome| !matches!(outcome, Outcome::Joining | Outcome::Waiting)).await
+    }
+
+    async fn await_outcome(&self, is_reached: fn(&Outcome) -> bool) -> Result<(), NodeError> {
         let mut outcome = self.outcome.subscribe();
-        let reached = outcome.wait_for(|outcome| !matches!(outcome, Outcome::Joining)).await;
+        let reached = outcome.wait_for(is_reached).await;
         match reached.as_deref() {
-            Ok(Outcome::Serving) => Ok(()),
+            Ok(Outcome::Waiting | Outcome::Serving) => Ok(()),
             Ok(Outcome::Failed(error)) => Err(error.clone()),
             _ => Err(NodeError::Stopped),
         }

@@ -16,6 +16,7 @@ mod departed_peers;
 mod departure;
 mod dispatch;
 mod forget;
+mod founding;
 mod handler;
 mod hot_keys;
 mod housekeeping;
@@ -38,6 +39,7 @@ mod write_behind;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -88,6 +90,7 @@ pub(crate) struct Runtime {
     gossip_bytes: AtomicUsize,
     /// Pending requests to forget members that were not down yet, with the incarnations to forget.
     to_forget: Mutex<BTreeMap<NodeId, BTreeSet<u64>>>,
+    bootstrap_expect: Option<NonZeroUsize>,
     joining: Mutex<Joining, rank::Joining>,
     /// Whether each peer serves, according to its greeting.
     serving_peers: Mutex<BTreeMap<NodeId, bool>, rank::ServingPeers>,
@@ -106,6 +109,8 @@ pub(crate) struct Runtime {
 #[derive(Debug, Clone)]
 enum Outcome {
     Joining,
+    /// The seeds have not led to a cluster, and the node keeps trying them.
+    Waiting,
     Serving,
     Failed(NodeError),
     Stopped,

@@ -80,7 +80,14 @@ impl Node {
         Box::pin(async move { Ok(Self { runtime: Runtime::launch(config, environment).await? }) })
     }
 
-    /// Waits until the node has joined its cluster and accepts reads and writes.
+    /// Waits until the node serves, or has tried its seeds in vain.
+    pub(crate) async fn started(self) -> Result<Self, NodeError> {
+        self.runtime.started().await?;
+        Ok(self)
+    }
+
+    /// Waits until the node has joined its cluster and accepts reads and writes. That takes as long as no seed leads to
+    /// a cluster.
     ///
     /// # Errors
     /// The error that stopped the node instead, for example [`NodeError::NameTaken`].

@@ -81,11 +81,12 @@ impl Runtime {
             rng,
             environment.observer,
         ));
-        let addresses = AddressBook::new(&config.seeds, peers.started);
+        let addresses = AddressBook::new(&config.seeds, peers.started, may_be_former_member(&config));
         let services = Services::new(peers.clone(), sync_kicks, &config.tuning);
         let runtime = Arc::new_cyclic(|runtime| Self {
             snapshots: Arc::new(Snapshots::new(runtime.clone(), &services, &config)),
             to_forget: Mutex::default(),
+            bootstrap_expect: config.bootstrap_expect,
             joining: Mutex::new(Joining::new(
                 addresses.seed_addrs(),
                 peers.started,
@@ -209,16 +210,17 @@ fn replica(
     replica
 }
 
+/// Returns whether a cluster may have had a member with this node's key and address.
+fn may_be_former_member(config: &Config) -> bool {
+    !config.locks.is_key_new && config.listen.port() != 0
+}
+
 fn cluster(config: &Config, incarnation: u64) -> ClusterConfig {
     let founding = match config.bootstrap_expect {
         _ if config.owns_nothing => Founding::Others,
         Some(nodes) if nodes.get() > 1 => Founding::Together(nodes.get()),
-        _ if config.seeds.is_empty() => {
-            tracing::info!(
-                "founding a cluster without seeds: to join a running one, this node needs a seed in it"
-            );
-            Founding::Alone
-        }
+        _ if config.seeds.is_empty() && !may_be_former_member(config) => Founding::Alone,
+        // The runtime decides once it has tried the seeds, and listened for former peers.
         _ => Founding::Others,
     };
     let weight = config.weight;

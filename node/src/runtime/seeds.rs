@@ -20,6 +20,8 @@ const RESOLVE_PAUSE: Duration = Duration::from_secs(2);
 const SLOW_LOOKUP: Duration = Duration::from_secs(3);
 /// How long a start waits for the first lookups. A resolver usually gives each silent name server 5 s.
 const FIRST_LOOKUP_TIMEOUT: Duration = Duration::from_secs(12);
+/// How long a node without other seeds listens before it founds a cluster. Former peers dial it every second.
+const LISTEN_TIME: Duration = Duration::from_millis(2_500);
 /// Number of consecutive failed dials after which a name is resolved again, since its addresses may have
 /// changed.
 const FAILURES_BEFORE_LOOKUP: u32 = 3;
@@ -35,6 +37,7 @@ pub(super) struct AddressBook {
     /// Addresses that lead back to this node.
     pub(super) own_addrs: Mutex<BTreeSet<SocketAddr>, rank::OwnAddrs>,
     started: Instant,
+    may_be_former_member: bool,
 }
 
 /// A seed as configured, with the addresses that it last resolved to.
@@ -47,13 +50,14 @@ pub(super) struct Seed {
 }
 
 impl AddressBook {
-    pub(super) fn new(seeds: &[String], started: Instant) -> Self {
+    pub(super) fn new(seeds: &[String], started: Instant, may_be_former_member: bool) -> Self {
         Self {
             seeds: seeds.iter().map(|text| Seed::new(text)).collect(),
             seed_wait: Mutex::default(),
             dial_plan: Mutex::default(),
             own_addrs: Mutex::default(),
             started,
+            may_be_former_member,
         }
     }
 
@@ -62,13 +66,17 @@ impl AddressBook {
         self.seeds.iter().flat_map(|seed| seed.addrs.lock().clone()).collect()
     }
 
-    /// Returns the time by which every seed name had been looked up once. While a lookup is still running, returns
-    /// the future time at which the node stops waiting for it.
+    /// Returns the time by which every seed name had been looked up once, and former peers have had time to dial a node
+    /// that knows none of them. While a lookup is still running, returns the time at which the node stops waiting for it.
     pub(super) fn seeds_known_at(&self) -> Instant {
         let started = self.started;
         let limit = started + FIRST_LOOKUP_TIMEOUT;
         let names = self.seeds.iter().filter(|seed| !seed.is_address());
-        names.map(|seed| seed.looked_up_at.get().map_or(limit, |at| limit.min(*at))).max().unwrap_or(started)
+        let listens = self.may_be_former_member && !self.has_other_seed();
+        let listened = if listens { started + LISTEN_TIME } else { started };
+        names
+            .map(|seed| seed.looked_up_at.get().map_or(limit, |at| limit.min(*at)))
+            .fold(listened, Instant::max)
     }
 
     /// Whether every seed has an address.
@@ -76,10 +84,9 @@ impl AddressBook {
         self.seeds.iter().all(|seed| !seed.addrs.lock().is_empty())
     }
 
-    /// Whether this node has seeds, and all their addresses lead back to it.
-    pub(super) fn is_own_only_seed(&self) -> bool {
-        let is_own = |seed: &Seed| seed.addrs.lock().iter().all(|addr| self.own_addrs.lock().contains(addr));
-        !self.seeds.is_empty() && self.seeds_resolved() && self.seeds.iter().all(is_own)
+    /// Whether a seed has an address that is not known to lead back to this node.
+    fn has_other_seed(&self) -> bool {
+        self.seed_addrs().iter().any(|addr| !self.own_addrs.lock().contains(addr))
     }
 
     /// Returns whether a peer is connected at one of a seed's addresses, or all its addresses lead back to
@@ -141,8 +148,7 @@ impl Runtime {
     async fn resolve(&self, seed: &Seed) {
         let addrs = seed.look_up(self.transport.local_addr().ok()).await;
         if !addrs.is_empty() {
-            // Founding waits for the addresses of the first lookup, even if this node serves already.
-            if !self.replica.phase.is_serving() || seed.looked_up_at.get().is_none() {
+            if !self.replica.phase.is_serving() {
                 self.joining.lock().learn(addrs.iter().copied());
             }
             *seed.addrs.lock() = addrs;
@@ -151,7 +157,7 @@ impl Runtime {
         self.progress.notify_one();
     }
 
-    /// Returns whether this node has met nobody, and a slow name server may still name its cluster.
+    /// Returns whether this node has met nobody, and a slow name server or a former peer may still lead to its cluster.
     pub(super) fn awaits_name_server(&self) -> bool {
         Instant::now() < self.addresses.seeds_known_at() && self.peers.connected().is_empty()
     }
@@ -167,7 +173,7 @@ impl Seed {
         }
     }
 
-    fn is_address(&self) -> bool {
+    pub(super) fn is_address(&self) -> bool {
         self.text.parse::<SocketAddr>().is_ok()
     }
 

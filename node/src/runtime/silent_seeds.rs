@@ -1,11 +1,11 @@
-//! Keeps a node that knows no cluster from serving, founding one or loading a snapshot while a seed is silent.
+//! Follows the seeds that have not answered a node that knows no cluster.
 //!
-//! Such a node cannot distinguish a first start from a restart, in which that seed may have the only copy of the data.
+//! With the preset, each of them keeps the node from founding a cluster or loading a snapshot. The node cannot distinguish a first start from a restart, in which that seed may have the only copy of the data.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use rumour_transport::{PeerInfo, RequestRefused};
+use rumour_transport::{NodeId, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -16,29 +16,29 @@ use crate::protocols::peers::{Rpc, Serve, VERSION_6};
 use crate::replica::error::{ForgetError, NotReady};
 
 impl Runtime {
-    /// Updates the wait for silent seeds, and returns whether it continues.
+    /// Updates the silent seeds, and returns whether this node must wait for all of them.
     pub(super) fn poll_seed_wait(&self) -> bool {
-        if !self.replica.needs_latest_data() {
+        let waits_for_all = self.replica.needs_latest_data();
+        if self.replica.is_lite() && !waits_for_all {
             return false;
         }
-        let knows_cluster = self.replica.cluster.lock().configuration().is_some();
-        let limit = self.replica.cluster.lock().accept_loss_after();
-        let silent = if knows_cluster { Vec::new() } else { self.find_silent_nodes() };
+        let limit = self.replica.cluster.lock().accept_loss_after().filter(|_| waits_for_all);
+        let silent = if self.has_cluster() { Vec::new() } else { self.find_silent_nodes() };
 
         let mut wait = self.addresses.seed_wait.lock();
         if wait.update(silent, limit, Instant::now()) {
             match wait.state() {
-                WaitState::Waiting(seeds) => {
+                WaitState::Waiting(seeds) if waits_for_all => {
                     let reason = NotReady::SilentSeeds { seeds: seeds.clone() };
                     tracing::warn!("{reason}");
                 }
                 WaitState::TimedOut(seeds) => {
                     tracing::warn!(?seeds, "continuing without the silent seeds: their data may be lost");
                 }
-                WaitState::NotWaiting | WaitState::Connecting => {}
+                WaitState::NotWaiting | WaitState::Connecting | WaitState::Waiting(_) => {}
             }
         }
-        wait.is_waiting()
+        waits_for_all && wait.is_waiting()
     }
 
     /// Returns the seeds, and the members of the latest snapshot, that have not answered.
@@ -71,17 +71,31 @@ impl Runtime {
 
     /// Returns whether an address leads to this node, or to a connected one that has reported its cluster.
     fn has_answer_from(&self, addr: SocketAddr) -> bool {
-        if addr == self.me.addr || self.addresses.own_addrs.lock().contains(&addr) {
-            return true;
-        }
+        let is_own = addr == self.me.addr || self.addresses.own_addrs.lock().contains(&addr);
+        is_own || self.met_node_at(addr).is_some()
+    }
+
+    /// Returns the connected node at an address, if it has reported its cluster.
+    pub(super) fn met_node_at(&self, addr: SocketAddr) -> Option<NodeId> {
         let connected = self.transport.peer_at(addr).map(|peer| peer.node().clone());
         let dialed = self.addresses.seed_wait.lock().node_at(addr);
-        connected.or(dialed).is_some_and(|node| self.peers.is_met(&node))
+        connected.or(dialed).filter(|node| self.peers.is_met(node))
+    }
+
+    /// Ends the wait for a silent node, or for all addresses of a seed as it is written. Returns whether this node waited.
+    fn end_wait_for(&self, alias: &str) -> bool {
+        let written = self.addresses.seeds.iter().find(|seed| seed.text == alias);
+        let Some(seed) = written.filter(|seed| !seed.is_address() && !self.has_cluster()) else {
+            return self.addresses.seed_wait.lock().forget(alias);
+        };
+        let addrs = seed.addrs.lock().clone();
+        self.addresses.seed_wait.lock().forget_name(alias, &addrs);
+        true
     }
 
     /// Ends the wait for a seed on this node and on all connected peers.
     pub(super) fn forget_silent_seed(&self, seed: &str) -> Result<(), ForgetError> {
-        if !self.addresses.seed_wait.lock().forget(seed) {
+        if !self.end_wait_for(seed) {
             return Err(ForgetError::UnknownSeed(seed.to_owned()));
         }
         tracing::warn!(seed, "forgetting a silent seed at an operator's request");
@@ -109,7 +123,7 @@ impl Rpc for ForgetSeed {
 
 impl Serve<ForgetSeed> for Runtime {
     async fn serve(self: &Arc<Self>, _: &PeerInfo, request: ForgetSeed) -> Result<(), RequestRefused> {
-        self.addresses.seed_wait.lock().forget(&request.0);
+        self.end_wait_for(&request.0);
         Ok(())
     }
 }

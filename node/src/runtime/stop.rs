@@ -57,7 +57,7 @@ impl Runtime {
     fn close_with(&self, ended: Outcome) -> bool {
         self.replica.phase.close();
         self.outcome.send_if_modified(|outcome| {
-            let running = matches!(outcome, Outcome::Joining | Outcome::Serving);
+            let running = matches!(outcome, Outcome::Joining | Outcome::Waiting | Outcome::Serving);
             if running {
                 *outcome = ended;
             }

@@ -42,7 +42,7 @@ fn a_node_is_healthy_at_once_and_ready_once_it_serves() {
     };
     let body = ready(&node, 503);
     assert!(body.contains("has not joined a cluster") && body.contains("--bootstrap-expect"), "{body}");
-    assert_eq!(node.say("SET k v"), Reply::ok(), "it serves all the same");
+    assert!(node.say("SET k v").error().starts_with("LOADING"));
     ready(&Spec::keyed(&dir, "b").start(), 200);
     assert_eq!(get(&node, "/api/v2").expect("an answer").0, 404);
     // Proxies use arbitrary host names, but a browser with such a name may be a victim of DNS rebinding.

@@ -36,7 +36,7 @@ fn slow_answer_of_a_name_server_is_used() {
     let second =
         names.start(&Spec::keyed(&dir, "b").with("--seed", &format!("peers.test:{}", first.spec.peer())));
     second.wait_members(&["a healthy", "b healthy"], PATIENCE);
-    assert!(!second.log().contains("serves alone"), "{}", second.log());
+    assert!(!second.log().contains("not serving"), "{}", second.log());
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn assert_late_address_is_tried_before_founding(informed: &str, other: &str) {
     let informed =
         names.start(&joining(informed).with("--seed", &format!("peers.test:{}", first.spec.peer())));
     let other = joining(other).seed(informed.spec.peer()).start();
-    informed.wait_log("join: serving");
+    informed.wait_log("cannot find a seed");
 
     // A quick answer from the first node would hide a founding that begins too early.
     first.signal("STOP");
@@ -86,6 +86,23 @@ fn a_candidate_tries_a_late_address_before_it_founds_a_cluster() {
 #[test]
 fn a_voter_tries_a_late_address_before_it_consents_to_a_founding() {
     assert_late_address_is_tried_before_founding("c", "b");
+}
+
+#[test]
+fn operator_founds_a_cluster_without_the_seed_that_a_name_cannot_find() {
+    let dir = TempDir::new();
+    let names = Names::new(&dir);
+    names.lead_to(&[]);
+    let node = names.start(&Spec::keyed(&dir, "a").with("--seed", "peers.test:7400"));
+    node.wait_status(PATIENCE, |status| {
+        status["warnings"].to_string().contains("rumour forget peers.test:7400")
+    });
+    assert!(node.say("SET k v").error().starts_with("LOADING"));
+
+    assert!(node.run(&["forget", "peers.test:7400"]).status.success());
+
+    node.wait_ready(PATIENCE);
+    node.wait_member(PATIENCE);
 }
 
 #[test]
@@ -122,8 +139,8 @@ fn wrong_cluster_name_or_key_is_named_once_and_not_blamed_on_udp() {
         (Spec::keyed(&dir, "b").with("--cluster", "other"), "another cluster name"),
         (Spec::new(&dir, "c", &keygen(&dir, "other.key")), "check the cluster key"),
     ] {
-        let node = spec.seed(seed.spec.peer()).serve();
-        node.wait_log("serves alone");
+        let node = spec.seed(seed.spec.peer()).start();
+        node.wait_log("not serving");
         let said = wait_cause(&node, cause);
         assert!(!said.contains("UDP is not blocked") && !said.contains("upgrade"), "{said}");
         assert_eq!(said.matches("cannot connect to a peer").count(), 1, "{said}");

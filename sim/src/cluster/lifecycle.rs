@@ -238,15 +238,13 @@ impl Cluster {
         let (Some(running), Some(process)) = (self.take(node), self.process(node)) else { return Ok(()) };
         self.world().trace().note(format_args!("{} {how}", running.watch.label()));
         let Running { node, watch } = running;
-        // A node that never met its cluster has nobody to hand its data to.
-        let is_alone = node.configuration().is_none();
         process.resume();
         let left = process.run(part(node)).await;
         process.kill();
         watch.end();
         self.ledger().lock().stop(watch.label());
         // A stop of all nodes is no error, although their data ends with them.
-        if left.is_err() || is_alone || self.running().is_empty() {
+        if left.is_err() || self.running().is_empty() {
             self.lose_memory(&watch);
         }
         left

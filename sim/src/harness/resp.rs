@@ -49,6 +49,7 @@ impl From<CacheError> for Failed {
             | CacheError::ClockFault { .. }
             | CacheError::StampsAhead { .. }
             | CacheError::Closed
+            | CacheError::NoCluster
             | CacheError::Joining => Self::Unavailable(error.to_string()),
             _ => Self::Other(error.to_string()),
         }

@@ -1,19 +1,18 @@
-//! A crashed member restarts without seeds. It founds its own cluster, accepts writes, and joins the original
-//! cluster once it is contacted.
+//! A crashed member restarts without seeds. Its peers find it before it would found a cluster of its own.
 
 use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "returning-founder",
-    summary: "a member crashes and restarts without seeds: the writes it acknowledges stay readable while \
-              it rejoins",
+    summary: "a member crashes and restarts without seeds: it serves only its former cluster, and its writes \
+              stay readable while it rejoins",
     evidence: &[WRITE, RELEASED_SLOT],
     ..Scenario::on(5, |world, nodes| Box::pin(script(world, nodes))).down_to(4)
 };
 
 /// The first seed of every node.
 const FOUNDER: usize = 0;
-/// How long the restarted node receives writes. The other nodes dial it within eight seconds.
+/// How long the restarted node receives writes.
 const LASTING: Duration = Duration::from_secs(20);
 
 async fn script(world: World, nodes: usize) -> Figures {
@@ -27,10 +26,13 @@ async fn script(world: World, nodes: usize) -> Figures {
     if !all_count(&cluster, &all).await {
         return Figures::default();
     }
+    let lineage = || cluster.engine(FOUNDER)?.configuration().map(|known| known.lineage());
+    let founded = lineage();
     cluster.crash(FOUNDER);
     pass(&cluster, rng.millis(0..40_000)).await;
     cluster.check_start(FOUNDER, cluster.start_alone(FOUNDER).await);
     cluster.wait_until_serving(FOUNDER).await;
+    ensure!(&cluster, lineage() == founded, "a node serves only as a part of its cluster", "{:?}", lineage());
     let (mut acked_writes, mut reads, until) = (0, 0, Instant::now() + LASTING);
     while let Some(cache) = cluster.cache(FOUNDER).filter(|_| Instant::now() < until) {
         let entry = |number: u64| (format!("alone-{number}"), Bytes::from(format!("value {number}")));

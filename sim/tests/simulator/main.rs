@@ -45,6 +45,7 @@ mod service_tests;
 mod silent_seeds;
 mod slow_members;
 mod slow_requests;
+mod starts;
 mod stop;
 mod sweep;
 mod sync;

@@ -62,7 +62,7 @@ async fn assert_waits_for(cluster: &Cluster, silent: &str) {
     for node in 0..2 {
         let engine = cluster.engine(node).unwrap();
         assert_eq!(engine.status().silent_seeds, [silent]);
-        assert!(engine.is_unconfigured() && !engine.is_serving());
+        assert!(engine.configuration().is_none() && !engine.is_serving());
         let reason = engine.check_ready().unwrap_err().to_string();
         assert!(reason.contains(&format!("`rumour forget {silent}`")), "{reason}");
         assert!(increment(cluster, node).await.is_err());

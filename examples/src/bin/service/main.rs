@@ -1,7 +1,7 @@
 //! A web shop whose replicas share responses, sessions, a rate limit and a lock, without a cache server.
 //!
 //! `cargo run --features settings,tower,sessions --example service` starts one private replica. For three, give
-//! each the same `RUMOUR_KEY_FILE` and `RUMOUR_SEEDS`, and `RUMOUR_BOOTSTRAP_EXPECT=2`. On one machine they also
+//! each the same `RUMOUR_KEY_FILE`, and all their addresses in `RUMOUR_SEEDS`. On one machine they also
 //! need their own `RUMOUR_NAME`, `RUMOUR_LISTEN` and `SHOP_LISTEN`.
 
 mod shop;

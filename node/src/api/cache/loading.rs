@@ -250,7 +250,8 @@ impl Cache {
 
     /// Returns whether a caller loads for itself after this error.
     pub(super) fn bypasses(&self, error: &CacheError) -> bool {
-        self.loads_when_unavailable && (error.is_retryable() || *error == CacheError::Closed)
+        let is_unavailable = error.is_retryable() || *error == CacheError::Closed;
+        *error == CacheError::NoCluster || self.loads_when_unavailable && is_unavailable
     }
 }
 

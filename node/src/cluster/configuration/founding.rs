@@ -1,7 +1,7 @@
 //! Creates the first configuration of a cluster.
 //!
-//! A node without seeds founds a cluster by itself. Nodes that start together with the same seeds found one
-//! once the expected number of them is connected: the first by name asks the others for their votes, and each
+//! A node without other seeds founds a cluster by itself. Nodes that start together with the same seeds found one
+//! once a majority of the seeds, or the expected number of nodes, is connected: the first by name asks the others for their votes, and each
 //! votes for only one founder. This cannot create two clusters if more than half of all nodes are expected
 //! and none restarts in the meantime. If two are created anyway, the younger joins the older.
 
@@ -15,14 +15,71 @@ use super::{ClusterConfig, ConfigOutcome};
 use crate::cluster::placement::{Configuration, InvalidConfiguration, Lineage, RingEpoch, Share};
 
 /// How the cluster is founded, from this node's point of view.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Founding {
-    /// This node founds the cluster immediately, because it has no seeds.
+    /// This node founds the cluster immediately, because it has no other seeds.
     Alone,
     /// This many nodes, including this one, found the cluster together.
     Together(usize),
+    /// Like `Together`, but only this node and the `seeds` that have answered count.
+    AmongSeeds { needed: usize, seeds: BTreeSet<NodeId> },
     /// This node waits for other nodes to found the cluster.
     Others,
+}
+
+/// What a node has found out about one of its seeds, as it is written in the settings.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum SeedRole {
+    /// A numeric or loopback address of this node.
+    OwnAddress,
+    /// A name that leads only to this node. It may lead to others later.
+    OwnName,
+    Answered(NodeId),
+    Silent,
+    /// A name with several addresses. Each node may be given another subset of them.
+    Several,
+}
+
+impl Founding {
+    /// Decides how a node founds a cluster, once its seeds have not led to one.
+    pub(crate) fn choose(expected: Option<usize>, roles: &[SeedRole]) -> Self {
+        let is_own = |role: &SeedRole| matches!(role, SeedRole::OwnAddress | SeedRole::OwnName);
+        let answered =
+            |role: &SeedRole| if let SeedRole::Answered(node) = role { Some(node.clone()) } else { None };
+        match expected {
+            None | Some(1) if roles.iter().all(|role| *role == SeedRole::OwnAddress) => Self::Alone,
+            Some(nodes) => Self::Together(nodes),
+            None if roles.len() >= 2 && roles.iter().any(is_own) && !roles.contains(&SeedRole::Several) => {
+                Self::AmongSeeds {
+                    needed: roles.len() / 2 + 1,
+                    seeds: roles.iter().filter_map(answered).collect(),
+                }
+            }
+            None => Self::Others,
+        }
+    }
+
+    /// Returns the way for the `present` nodes, after an operator has given up on all others.
+    pub(crate) fn among_present(self, present: usize) -> Self {
+        if self == Self::Alone { self } else { Self::Together(self.needed().unwrap_or(1).min(present)) }
+    }
+
+    /// Returns the number of votes that a founder needs, including its own, or `None` if this node does not vote.
+    fn needed(&self) -> Option<usize> {
+        match self {
+            Self::Together(needed) | Self::AmongSeeds { needed, .. } => Some(*needed),
+            Self::Alone | Self::Others => None,
+        }
+    }
+
+    /// Returns whether this node may found a cluster together with `node`.
+    fn admits(&self, node: &NodeId) -> bool {
+        match self {
+            Self::Together(_) => true,
+            Self::AmongSeeds { seeds, .. } => seeds.contains(node),
+            Self::Alone | Self::Others => false,
+        }
+    }
 }
 
 /// A request for a vote to found the cluster, sent to nodes that know no configuration.
@@ -73,35 +130,51 @@ impl Votes {
 impl ClusterConfig {
     /// Returns how many nodes are meant to found a cluster together.
     pub(crate) fn expected_founders(&self) -> usize {
-        if let Founding::Together(expected) = self.settings.founding { expected } else { 1 }
+        self.settings.founding.needed().unwrap_or(1)
+    }
+
+    /// Sets how this node founds a cluster. Returns whether its peers must be sent its cluster state again.
+    pub(crate) fn set_founding(&mut self, founding: Founding) -> bool {
+        let campaign = self.campaign();
+        self.settings.founding = founding;
+        campaign != self.campaign()
     }
 
     pub(super) fn found_alone(&mut self, now_ms: u64) -> ConfigOutcome {
-        match self.settings.founding {
-            Founding::Alone => self.found(vec![self.me.clone()], now_ms),
-            Founding::Together(_) | Founding::Others => ConfigOutcome::Nothing,
+        let founding = &self.settings.founding;
+        if *founding == Founding::Alone
+            || founding.needed() == Some(1) && self.connected_electors().is_empty()
+        {
+            self.found(vec![self.me.clone()], now_ms)
+        } else {
+            ConfigOutcome::Nothing
         }
+    }
+
+    fn connected_electors(&self) -> Vec<Share> {
+        let electors = self.peers.values().filter(|peer| peer.connected && peer.may_elect);
+        let admitted = electors.filter(|peer| self.settings.founding.admits(&peer.share.node));
+        admitted.map(|peer| peer.share.clone()).collect()
     }
 
     /// Returns the candidacy state for this node's cluster state, or `None` if it does not found a cluster
     /// together with others.
     pub(super) fn campaign(&self) -> Option<Campaign> {
         let stands = self.candidacy.stands(self.me.incarnation);
-        let may_found = matches!(self.settings.founding, Founding::Together(_)) && !self.closed;
+        let may_found = self.settings.founding.needed().is_some() && !self.closed;
         may_found.then_some(Campaign { round: self.candidacy.round, stands })
     }
 
     /// Returns this node's candidacy and the peers to ask for votes, if it should stand now. Call it
     /// periodically, because a peer that refused may consent later.
     pub(crate) fn electors(&mut self) -> Option<(Candidacy, Vec<Share>)> {
-        let Founding::Together(expected) = self.settings.founding else { return None };
+        let expected = self.settings.founding.needed()?;
         let stands = self.candidacy.stands(self.me.incarnation);
         let is_free = stands || self.candidacy.given.is_none();
         if self.closed || !is_free || self.configuration().is_some() {
             return None;
         }
-        let electors = self.peers.values().filter(|peer| peer.connected && peer.may_elect);
-        let others: Vec<Share> = electors.map(|peer| peer.share.clone()).collect();
+        let others = self.connected_electors();
         let is_first = others.iter().all(|other| self.me.node < other.node);
         if !is_first || others.len() + 1 < expected {
             return None;
@@ -120,7 +193,7 @@ impl ClusterConfig {
     pub(crate) fn consent(&mut self, from: &NodeId, candidacy: Candidacy) -> bool {
         let me = self.me.incarnation;
         let known = self.peers.get(from).is_some_and(|peer| peer.share.incarnation == candidacy.founder);
-        let may_found = matches!(self.settings.founding, Founding::Together(_));
+        let may_found = self.settings.founding.admits(from);
         if self.closed || !known || self.configuration().is_some() || !may_found {
             return false;
         }
@@ -144,7 +217,7 @@ impl ClusterConfig {
         yes: bool,
         now_ms: u64,
     ) -> ConfigOutcome {
-        let Founding::Together(expected) = self.settings.founding else { return ConfigOutcome::Nothing };
+        let Some(expected) = self.settings.founding.needed() else { return ConfigOutcome::Nothing };
         let is_present = self.candidacy.given == Some(candidacy);
         if self.closed || !yes || !is_present || self.configuration().is_some() || self.ended.contains(by) {
             return ConfigOutcome::Nothing;
@@ -189,8 +262,38 @@ impl ClusterConfig {
     /// Founds the cluster with `first` as its first configuration.
     pub(crate) fn found_with_config(&mut self, first: &Configuration, now_ms: u64) -> ConfigOutcome {
         let outcome = self.learn(first, now_ms);
-        // A lone node has no peer to catch up from and is already serving clients, so catch up immediately.
+        // A lone node has no peer to catch up from.
         self.catch_up(|_| Hlc::default());
         outcome
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::SeedRole::{Answered, OwnAddress, OwnName, Several, Silent};
+    use super::*;
+    use crate::cluster::placement::testing::name;
+
+    #[test]
+    fn seeds_decide_who_founds() {
+        let other = || Answered(name(2));
+        let among = |needed| Founding::AmongSeeds { needed, seeds: [name(2)].into() };
+        for (expected, roles, founding) in [
+            (None, vec![], Founding::Alone),
+            (None, vec![OwnAddress, OwnAddress], Founding::Alone),
+            (None, vec![OwnName], Founding::Others),
+            (None, vec![Several], Founding::Others),
+            (None, vec![OwnAddress, other(), Several], Founding::Others),
+            (None, vec![other(), Silent], Founding::Others),
+            (None, vec![OwnName, other()], among(2)),
+            (None, vec![OwnAddress, other(), Silent], among(2)),
+            (None, vec![OwnAddress, other(), other(), Silent], among(3)),
+            (Some(1), vec![OwnName], Founding::Together(1)),
+            (Some(2), vec![], Founding::Together(2)),
+            (Some(2), vec![Several], Founding::Together(2)),
+        ] {
+            assert_eq!(Founding::choose(expected, &roles), founding, "{expected:?}, {roles:?}");
+        }
+        assert!(among(2).admits(&name(2)) && !among(2).admits(&name(3)));
     }
 }

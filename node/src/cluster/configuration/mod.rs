@@ -59,7 +59,7 @@ pub(crate) use catch_up::{ConfigProgress, OwnerProgress, SlotRelease};
 pub(crate) use cluster_state::ClusterState;
 pub use coverage::Coverage;
 use ended::{End, Ended};
-pub(crate) use founding::{Candidacy, Founding};
+pub(crate) use founding::{Candidacy, Founding, SeedRole};
 pub(crate) use full_replication::FullReplicationObstacle;
 use group::GroupState;
 pub(crate) use group::{Declared, GroupView, LockSettings, TooFewMembers};

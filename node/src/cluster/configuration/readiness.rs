@@ -94,15 +94,6 @@ impl ClusterConfig {
         self.new_name.is_resumed = is_listed;
     }
 
-    /// Records that all seeds resolve to this node and no peer has connected, so it is the only node left of
-    /// its cluster.
-    pub(crate) fn note_alone(&mut self) {
-        if self.configuration().is_none() {
-            self.is_ready_early = true;
-            self.new_name.is_over = true;
-        }
-    }
-
     /// Returns whether this node is ready for clients without having caught up, because catching up might
     /// never finish.
     pub(crate) fn is_ready_early(&self) -> bool {

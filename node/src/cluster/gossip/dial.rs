@@ -72,6 +72,12 @@ impl DialPlan {
         is_new
     }
 
+    /// Allows the next attempt at once, because the latest has got no answer in its whole time. A node that restarts without
+    /// seeds listens for its peers only briefly.
+    pub(crate) fn skip_backoff(&mut self, addr: SocketAddr, now: Instant) {
+        self.attempts.entry(addr).and_modify(|attempt| attempt.not_before = now);
+    }
+
     /// Records that the peer at `addr` connected but belongs to another cluster. The next attempt uses the
     /// maximum backoff.
     pub(crate) fn estranged(&mut self, addr: SocketAddr, error: String, now: Instant, rng: &mut impl RngExt) {

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_whose_seeds_are_all_dead_serves_alone() {
+    async fn join_does_not_wait_for_the_clocks_of_dead_seeds() {
         let now = Instant::now();
         let mut joining = Joining::new([addr(1), addr(2)], now, Duration::from_secs(30));
         joining.unreachable(addr(1));

@@ -103,6 +103,17 @@ impl SeedWait {
         }
         self.forgotten.contains(alias)
     }
+
+    /// Stops waiting for the nodes that a seed's name leads to, or may lead to later.
+    pub(crate) fn forget_name(&mut self, name: &str, addrs: &[SocketAddr]) {
+        self.forgotten.insert(name.to_owned());
+        self.forgotten.extend(addrs.iter().map(SocketAddr::to_string));
+    }
+
+    /// Returns whether an operator has ended the wait, and no other node is silent.
+    pub(crate) fn is_given_up(&self) -> bool {
+        !self.forgotten.is_empty() && self.silent.is_empty()
+    }
 }
 
 #[cfg(test)]

@@ -39,6 +39,10 @@ pub enum CacheError {
     /// shortly, or wait with [`Node::ready`](crate::Node::ready).
     #[error("this node is still joining its cluster; try again in a moment")]
     Joining,
+    /// The node has tried its seeds without finding a cluster, and has not finished joining one since. It keeps trying.
+    /// Methods with a loader call it directly meanwhile, and store nothing.
+    #[error("this node has not joined a cluster yet; its status lists the seeds that it waits for")]
+    NoCluster,
     /// The key is longer than [`KEY_BYTES_LIMIT`](crate::values::KEY_BYTES_LIMIT).
     #[error("the key has {bytes} bytes, and {limit} is the limit")]
     KeyTooLarge {
@@ -301,6 +305,7 @@ impl CacheError {
         match self {
             Self::SourceFailed(error) => error.is_transient(),
             Self::Joining
+            | Self::NoCluster
             | Self::Unanswered
             | Self::Evicted
             | Self::NoQuorum { .. }

@@ -31,8 +31,9 @@ pub enum NotReady {
     CatchingUp,
     /// The node does not know of any cluster.
     #[error(
-        "this node has not joined a cluster: it is connected to no seed that belongs to one (only if no \
-         cluster is running yet, start the first node without seeds, or all nodes with --bootstrap-expect)"
+        "this node has not joined a cluster: it is connected to no seed that belongs to one. A new cluster needs \
+         a majority of the seeds to list each other, or --bootstrap-expect if a seed is a DNS name for several \
+         nodes. To found one with the nodes that are present, run `rumour forget SEED` for each other seed"
     )]
     NoCluster,
     /// The group that keeps locks is about to make this node a voter.

@@ -19,11 +19,21 @@ impl Phase {
     const JOINING: u8 = 0;
     const SERVING: u8 = 1;
     const CLOSED: u8 = 2;
+    /// Still joining, after the seeds have been tried in vain.
+    const WAITING: u8 = 3;
 
     pub(crate) fn serve(&self) {
+        self.advance_to(Self::SERVING);
+    }
+
+    pub(crate) fn wait_for_cluster(&self) {
+        self.advance_to(Self::WAITING);
+    }
+
+    fn advance_to(&self, next: u8) {
         // A node that was closed while it joined stays closed.
-        let _ =
-            self.state.compare_exchange(Self::JOINING, Self::SERVING, Ordering::AcqRel, Ordering::Acquire);
+        let unless_closed = |state| (state != Self::CLOSED).then_some(next);
+        let _ = self.state.try_update(Ordering::AcqRel, Ordering::Acquire, unless_closed);
     }
 
     pub(crate) fn close(&self) {
@@ -37,7 +47,7 @@ impl Phase {
     /// Returns the node's own state as its users see it.
     pub(crate) fn state(&self) -> MemberState {
         match self.state.load(Ordering::Acquire) {
-            Self::JOINING => MemberState::Joining,
+            Self::JOINING | Self::WAITING => MemberState::Joining,
             Self::SERVING => MemberState::Healthy,
             _ => MemberState::Leaving,
         }
@@ -47,6 +57,7 @@ impl Phase {
         match self.state.load(Ordering::Acquire) {
             Self::SERVING => Ok(()),
             Self::JOINING => Err(CacheError::Joining),
+            Self::WAITING => Err(CacheError::NoCluster),
             _ => Err(CacheError::Closed),
         }
     }

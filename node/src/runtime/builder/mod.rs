@@ -157,7 +157,8 @@ impl NodeBuilder {
     }
 
     /// Adds a seed: a peer, given as `host:port`, that the node contacts to find the cluster. Any member can
-    /// be a seed, and several are safer than one. A node without seeds founds a new cluster.
+    /// be a seed, and several are safer than one. Nodes that list each other found a new cluster once a majority of
+    /// the seeds has met. A node without seeds founds one by itself, unless a former peer contacts it first.
     pub fn seed(mut self, addr: impl Into<String>) -> Self {
         self.seeds.push(addr.into());
         self
@@ -165,7 +166,7 @@ impl NodeBuilder {
 
     /// Sets how many nodes, including this one, must be present before nodes that start with the same seeds
     /// found a cluster together. Use the same number on all of them. It must be more than half of the nodes,
-    /// or they could found two clusters. A node that finds an existing cluster joins it instead.
+    /// or they could found two clusters. Only a seed that is a DNS name for several nodes needs this setting. A node that finds an existing cluster joins it instead.
     pub fn bootstrap_expect(mut self, nodes: NonZeroUsize) -> Self {
         self.bootstrap_expect = Some(nodes);
         self
@@ -381,16 +382,14 @@ impl NodeBuilder {
     }
 
     /// Starts the node and waits until it has joined its cluster and accepts reads and writes. This is
-    /// usually quick. If the seeds do not respond, it takes [`join_patience`](crate::Tuning::join_patience),
-    /// 30 s by default.
+    /// usually quick. If the seeds lead to no cluster, it returns after about 10 s, and the node keeps trying them. Its
+    /// operations then fail with [`CacheError::NoCluster`](crate::CacheError::NoCluster), and loaders run uncached.
     ///
     /// # Errors
     /// Any error of [`launch`](Self::launch), [`NodeError::NameTaken`] if another live node has the same
     /// name, or [`NodeError::Snapshot`]. On error, nothing is left running.
     pub async fn start(self) -> Result<Node, NodeError> {
-        let node = self.launch().await?;
-        node.ready().await?;
-        Ok(node)
+        self.launch().await?.started().await
     }
 
     /// Validates the settings and the credentials without starting the node.

@@ -64,11 +64,6 @@ impl NodeBuilder {
             let text = format!("whole_entry_bytes must be between 1 and {WHOLE_ENTRY_BYTES_MAX}");
             return Err(NodeError::Config(text));
         }
-        if self.bootstrap_expect == Some(NonZeroUsize::MIN) && !self.seeds.is_empty() {
-            let text = "bootstrap_expect 1 would found a second cluster if the seeds already belong to one; \
-                remove the seeds, or set it to the number of nodes that start together";
-            return Err(NodeError::Config(text.into()));
-        }
         self.check_lite()?;
         if self.partition == Partition::Majority && self.replicas != Some(Replicas::All) {
             let text = "partition majority needs one primary for all keys: set replicas to all";

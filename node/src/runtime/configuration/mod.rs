@@ -30,8 +30,6 @@ const TICKS_PER_RESEND: u64 = 20;
 const TICKS_PER_ENQUIRY: u64 = 4;
 /// How long a node of another cluster stays connected.
 const FAREWELL: Duration = Duration::from_secs(1);
-/// How long founding waits for seeds that have not answered yet.
-const FOUNDING_TIMEOUT: Duration = REPLY_TIMEOUT;
 
 /// The reason for rejecting a peer from another cluster. Both nodes log it.
 const FOREIGN: &str = "it belongs to a separately founded cluster: the first node of each cluster was \
@@ -204,9 +202,6 @@ impl Runtime {
         if !self.replica.phase.is_serving() {
             return;
         }
-        if self.peers.started.elapsed() >= self.tuning.join_patience && self.addresses.is_own_only_seed() {
-            self.replica.cluster.lock().note_alone();
-        }
         let given = self.given();
         if self.replica.cluster.lock().fill(given, Instant::now()) {
             self.replica.apply_configuration(false);
@@ -330,36 +325,6 @@ impl Runtime {
                 };
                 runtime.handle_configuration(outcome);
                 runtime.propose(next);
-            });
-        }
-    }
-
-    /// Returns whether a seed may still lead to an existing cluster. If so, this node neither founds nor votes.
-    fn awaits_seeds(&self) -> bool {
-        let seeds_known_at = self.addresses.seeds_known_at();
-        if self.poll_seed_wait() || Instant::now() < seeds_known_at {
-            return true;
-        }
-        !self.has_tried_seeds() && seeds_known_at.elapsed() < FOUNDING_TIMEOUT
-    }
-
-    /// If it is this node's turn, asks the nodes that have no configuration for consent to create the first
-    /// one.
-    fn campaign(self: &Arc<Self>) {
-        if self.awaits_seeds() {
-            return;
-        }
-        let electors = self.replica.cluster.lock().electors();
-        let Some((candidacy, electors)) = electors else { return };
-        for elector in electors {
-            let Some(peer) = self.peers.by_incarnation(elector.incarnation) else { continue };
-            let runtime = self.clone();
-            self.peers.spawn(async move {
-                let Ok(yes) = candidacy.send(&peer, REPLY_TIMEOUT).await else { return };
-                let now_ms = runtime.replica.clock.wall_ms();
-                let outcome =
-                    runtime.replica.cluster.lock().consented(candidacy, elector.incarnation, yes, now_ms);
-                runtime.handle_configuration(outcome);
             });
         }
     }

@@ -57,7 +57,7 @@ pub struct RunArgs {
     /// Address of a peer to contact at startup, or its port on 127.0.0.1; may be repeated
     #[arg(long = "seed", env = "RUMOUR_SEEDS", value_name = "ADDR", value_delimiter = ',')]
     pub seeds: Vec<String>,
-    /// For nodes that all start with the same seeds: form the cluster once this many are up; must be more
+    /// For a seed that is a DNS name for several nodes: form the cluster once this many are up; must be more
     /// than half of them
     #[arg(long, env = "RUMOUR_BOOTSTRAP_EXPECT", value_name = "NODES", value_parser = Trimmed(count::<NonZeroUsize>))]
     pub bootstrap_expect: Option<NonZeroUsize>,

@@ -161,14 +161,12 @@ impl Settings {
         Ok(node)
     }
 
-    /// Like [`launch`](Self::launch), and waits until the node has joined its cluster.
+    /// Like [`launch`](Self::launch), and waits like [`NodeBuilder::start`].
     ///
     /// # Errors
     /// The errors of `launch` and of [`NodeBuilder::start`].
     pub async fn start(self) -> Result<Node, NodeError> {
-        let node = self.launch().await?;
-        node.ready().await?;
-        Ok(node)
+        self.launch().await?.started().await
     }
 }
 

@@ -201,11 +201,12 @@ fn status_distinguishes_a_bad_address_from_no_answer() {
 }
 
 #[test]
-fn unreachable_seed_is_reported_and_the_node_still_serves() {
+fn unreachable_seed_is_reported_and_the_node_does_not_serve() {
     let dead = free_ports(1);
     let node =
-        Spec::keyed(&TempDir::new(), "a").seed(dead).with("--seed", "no.such.host.invalid:7400").serve();
-    assert_eq!(node.say("SET k v"), Reply::ok());
+        Spec::keyed(&TempDir::new(), "a").seed(dead).with("--seed", "no.such.host.invalid:7400").start();
+    node.wait_log("not serving");
+    assert_contains(&node.say("SET k v").error(), &["LOADING", "has not joined a cluster"]);
     let have_failed =
         |seeds: &serde_json::Value| seeds[0]["error"].is_string() && seeds[1]["error"].is_string();
     let seeds = wait_value("both seeds are in trouble", || node.status()["seeds"].take(), have_failed);

@@ -26,8 +26,6 @@ pub(crate) struct Site<'a> {
     /// The label of the incarnation.
     pub(crate) node: &'a str,
     pub(crate) is_owner: bool,
-    /// Whether the node has not joined its cluster yet.
-    pub(crate) is_alone: bool,
     pub(crate) now_ms: u64,
 }
 
@@ -71,7 +69,6 @@ struct Contribution {
     life: Hlc,
     /// The epoch and the stamp of the latest expiry that a client set while its node held the contribution.
     expiry: (Stamp, Stamp),
-    is_written_alone: bool,
     /// Whether a node has hidden it because the key expired.
     has_expired: bool,
     /// Whether a node held it when it lost its memory.
@@ -206,8 +203,7 @@ impl ContributionHistory {
         }
         let held = self.see(entry, site.now_ms)?;
         self.bury(site, held.iter(), entry);
-        // A node that has not joined its cluster knows no members to wait for.
-        let is_forced = why == Removal::Forced || site.is_alone;
+        let is_forced = why == Removal::Forced;
         self.was_forced |= is_forced;
         if is_forced || why == Removal::Collected {
             let ends = self.made.values_mut().filter_map(|one| one.end.as_mut());
@@ -330,7 +326,6 @@ impl ContributionHistory {
                 started,
                 life: started.time,
                 expiry: (Stamp::ZERO, Stamp::ZERO),
-                is_written_alone: site.is_alone,
                 has_expired: false,
                 was_in_crash: false,
                 end: None,

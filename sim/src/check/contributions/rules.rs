@@ -72,7 +72,7 @@ impl ContributionHistory {
     pub(crate) fn has_outlived_record(&self, state: &Entry) -> bool {
         let may_show = |one: &Contribution| match &one.end {
             Some(end) => self.may_be_undone(one, end),
-            None => self.may_have_missed_record(one),
+            None => self.was_forced,
         };
         self.held(state).is_ok_and(|held| held.iter().all(|dot| may_show(&self.made[dot])))
     }
@@ -146,7 +146,7 @@ impl ContributionHistory {
         require(self.lasting_end(one).is_none_or(|end| failures.may_forget(end)), STAYS_REMOVED, detail)?;
         let may_win = self.replaced.time <= one.started.time
             || failures.may_lose(self.replaced.actor)
-            || self.may_have_missed_record(one);
+            || self.was_forced;
         require(may_win, "a write replaces everything that started before it", detail)?;
         let (epoch, expiry) = one.expiry;
         let has_expiry = epoch != state.stamp() || state.expiry().stamp >= expiry;
@@ -171,11 +171,6 @@ impl ContributionHistory {
     /// that of a node whose clock has not reached the expiry yet.
     fn is_renewed(&self, one: &Contribution, end: &End) -> bool {
         (self.was_forced || one.has_expired) && end.is_renewed
-    }
-
-    /// Whether the record of a concurrent write may have gone without waiting for the contribution's writer.
-    fn may_have_missed_record(&self, one: &Contribution) -> bool {
-        self.was_forced || one.is_written_alone
     }
 
     fn is_removed(&self, one: &Contribution) -> bool {

@@ -35,8 +35,6 @@ pub(crate) struct Eviction {
     pub(crate) node: String,
     /// Whether the node held the key's slot. Other nodes fetch the key anew each time, from any owner.
     pub(crate) by_owner: bool,
-    /// Whether the node had not joined its cluster yet, and so could not owe any peer a purge.
-    pub(crate) is_alone: bool,
     pub(crate) entry: Entry,
     pub(crate) at: Instant,
 }
@@ -88,13 +86,6 @@ impl Ledger {
         let key = Bytes::copy_from_slice(key);
         self.evictions.last_loss.insert(key.clone(), eviction.at);
         self.evictions.latest = Some(eviction.at);
-        if eviction.is_alone {
-            let rank = Face::of(&eviction.entry).rank();
-            self.crashed
-                .entry(key.clone())
-                .and_modify(|highest| *highest = rank.max(*highest))
-                .or_insert(rank);
-        }
         self.evictions.evicted.entry(key).or_default().push(eviction);
     }
 
@@ -212,7 +203,7 @@ impl Ledger {
     /// Only a state that arrives for an absent key must be complete. Deltas may reach a key that is held in any order.
     pub(crate) fn check_stored(&self, node: &str, key: &[u8], state: &Entry, was_absent: bool) -> Checked {
         let own = self.evictions.of(key).iter().filter(|eviction| eviction.by_owner && eviction.node == node);
-        for Eviction { entry, .. } in own.filter(|eviction| !eviction.is_alone) {
+        for Eviction { entry, .. } in own {
             let is_partial =
                 || self.lacks_part_of(key, state, entry) && !self.is_fresh_start(key, state, entry);
             let is_behind = self.is_replaced_by(key, state, entry) || was_absent && is_partial();
@@ -266,9 +257,8 @@ impl Ledger {
         // `has_merged` ranks any tombstone above a collection that was created after the tombstone was gone.
         // Comparing the stamps rules out an entry that is older than the write.
         let includes_write = |entry: &Entry| entry.newest() >= write.newest() && has_merged(entry, write);
-        let remembers = |eviction: &Eviction| {
-            !eviction.is_alone && running.contains(&eviction.node) && includes_write(&eviction.entry)
-        };
+        let remembers =
+            |eviction: &Eviction| running.contains(&eviction.node) && includes_write(&eviction.entry);
         self.crashed_with(key) >= Some(Face::of(write).rank())
             && !self.evictions.of(key).iter().any(remembers)
     }

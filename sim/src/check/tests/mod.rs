@@ -33,7 +33,7 @@ fn set(before: Option<&Entry>, added: &[u8], stamp: Stamp) -> Entry {
 }
 
 fn at(node: &str) -> Site<'_> {
-    Site { node, is_owner: true, is_alone: false, now_ms: NOW_MS }
+    Site { node, is_owner: true, now_ms: NOW_MS }
 }
 
 fn expired(mut entry: Entry) -> Entry {
@@ -175,10 +175,7 @@ fn evicted_after(writes: &[&Entry]) -> Ledger {
         mint(&mut ledger, before.replace(*write), write);
     }
     let entry = before.expect("there is a write").clone();
-    ledger.evict(
-        EVICTED,
-        Eviction { node: "small".to_owned(), by_owner: true, is_alone: false, entry, at: Instant::now() },
-    );
+    ledger.evict(EVICTED, Eviction { node: "small".to_owned(), by_owner: true, entry, at: Instant::now() });
     ledger
 }
 

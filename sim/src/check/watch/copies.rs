@@ -43,7 +43,7 @@ impl Watch {
         let has_entry = |(_, owner): &(ActorId, Arc<Self>)| {
             owner.replica(|replica| replica.entries().get(key).is_some_and(|copy| contains(copy, entry)))
         };
-        if self.is_alone() || !self.other_owners(key).iter().any(has_entry) {
+        if !self.other_owners(key).iter().any(has_entry) {
             self.ledger.lock().lose(key);
         }
     }

@@ -245,14 +245,10 @@ impl Watch {
         self.engine.get().is_some_and(|engine| engine.holds(key))
     }
 
-    fn is_alone(&self) -> bool {
-        self.engine.get().is_some_and(Engine::is_unconfigured)
-    }
-
     /// Records and checks an event in the history of a key.
     fn record(&self, key: &[u8], event: impl FnOnce(&mut ContributionHistory, Site<'_>) -> Checked) {
-        let (is_owner, is_alone) = (self.is_owner(key), self.is_alone());
-        let site = Site { node: &self.label, is_owner, is_alone, now_ms: self.now_ms() };
+        let is_owner = self.is_owner(key);
+        let site = Site { node: &self.label, is_owner, now_ms: self.now_ms() };
         let checked = event(self.ledger.lock().history_mut(key), site);
         if checked.is_err() && !self.ledger.lock().history_mut(key).is_unjudged {
             self.report(checked.map_err(|broken| broken.of_key(key)));
@@ -299,13 +295,8 @@ impl Watch {
             return self.ledger.lock().give_up(key, entry);
         }
         self.note_if_last_copy(key, entry);
-        let eviction = Eviction {
-            node: self.label.clone(),
-            by_owner,
-            is_alone: self.is_alone(),
-            entry: entry.clone(),
-            at: Instant::now(),
-        };
+        let eviction =
+            Eviction { node: self.label.clone(), by_owner, entry: entry.clone(), at: Instant::now() };
         self.ledger.lock().evict(key, eviction);
     }
 

@@ -257,8 +257,8 @@ impl PendingRequest {
     pub(crate) async fn fetch(&mut self, engine: &Engine, is_overdue: bool) {
         self.fetches += 1;
         // Each retry of a request that is refused anyway would bring another copy of a large key.
-        if engine.check_serving() == Err(CacheError::Joining) {
-            self.fetched.pins = Some(Err(CacheError::Joining));
+        if let Err(error @ (CacheError::Joining | CacheError::NoCluster)) = engine.check_serving() {
+            self.fetched.pins = Some(Err(error));
             return;
         }
         let mut keys = Vec::from_iter(self.keys.iter());

@@ -324,7 +324,7 @@ fn write_error(error: &CacheError) -> String {
         CacheError::SourceFailed(failure) if failure.is_transient() => format!("TRYAGAIN {error}"),
         CacheError::NoQuorum { .. } => format!("NOQUORUM {error}"),
         CacheError::Unconfirmed { .. } => format!("UNCONFIRMED {error}"),
-        CacheError::Joining => format!("LOADING {error}"),
+        CacheError::Joining | CacheError::NoCluster => format!("LOADING {error}"),
         CacheError::OutOfMemory => format!("OOM {error}"),
         CacheError::WrongType { .. } | CacheError::WrongValueType { .. } => {
             CommandError::WrongType.to_string()

@@ -198,11 +198,6 @@ pub(super) fn judge(
     } else if let Some(why) = not_ready {
         let Warning { cause, action } = explain_not_ready(status, &why);
         verdict(Health::Unavailable, format!("{me} is not ready: {cause}"), &action)
-    } else if status.configuration.is_none() {
-        let cause = format!("{me} is alone and has founded no cluster, so it refuses quorum operations");
-        let action = "Start the other nodes. To run a single node, omit the seeds and --bootstrap-expect; a \
-                      restart loses the data that it has now.";
-        degraded(cause, action)
     } else if let Some(Warning { cause, action }) = membership {
         degraded(cause.clone(), action)
     } else if spare.is_none() {
@@ -257,7 +252,7 @@ fn explain_not_ready(status: &Status, why: &NotReady) -> Warning {
         Some((seed, error)) if status.configuration.is_none() && waiting.is_none() => Warning::new(
             format!("it has not joined a cluster, and cannot connect to the seed {seed}: {error}"),
             "Check that the seeds are running and reachable over UDP, and that this node has their cluster key \
-             and cluster name. Send it no writes until it has joined, because a restart would lose them.",
+             and cluster name.",
         ),
         _ => Warning::new(
             waiting.unwrap_or_else(|| why.to_string()),
