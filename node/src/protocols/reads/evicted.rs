@@ -71,7 +71,7 @@ impl RecallState {
     }
 
     /// Stores the copies that are current. Closes the keys whose verdict satisfies `ends`, and returns them
-    /// with their verdicts and the owners that have answered.
+    /// with their verdicts and the owners that have said whether they have a copy.
     fn conclude(
         &mut self,
         replica: &Replica,
@@ -100,7 +100,9 @@ impl RecallState {
                     .filter(|own| evidence.copies.iter().any(|copy| copy.version == *own));
                 self.fetched.copies.extend(same.map(|version| (key.clone(), version)));
             } else if verdict != RecallVerdict::Held && ends(verdict) {
-                ended.push((key.clone(), verdict, SmallVec::from(&evidence.answered[..])));
+                // An owner that is still being filled may withhold its copy.
+                let known = answers.iter().filter(|(_, answer)| answer.whole || answer.version.is_some());
+                ended.push((key.clone(), verdict, known.map(|(owner, _)| *owner).collect()));
             }
             verdict != RecallVerdict::Held && !ends(verdict)
         });
@@ -280,13 +282,8 @@ mod tests {
     use crate::cluster::slot_set::SlotSet;
     use crate::engine::testing::engine_at;
 
-    #[test]
-    fn foreign_keys_end_as_copies_or_as_absent() {
-        let replica = engine_at(1, 1_000_000);
-        replica.engine().set_plain("held", "value");
-        replica.store.slots.hold(&SlotSet::none(), &SlotSet::none());
-        let version = replica.store.version(b"held").expect("it was written");
-        let answer = |version| KeyAnswer {
+    fn answer(version: Option<u64>) -> KeyAnswer {
+        KeyAnswer {
             version,
             whole: true,
             is_omitted: false,
@@ -295,7 +292,27 @@ mod tests {
             doubts: None,
             has_positions: false,
             lag: None,
-        };
+        }
+    }
+
+    #[test]
+    fn owner_that_withholds_its_copy_counts_as_silent() {
+        let replica = engine_at(1, 1_000_000);
+        let keys = [ReadKey::new(&replica.store, "set".into())];
+        let mut state = RecallState::new(keys.clone(), Hlc::ZERO);
+        for (owner, whole) in [(2, true), (3, false)] {
+            let held = vec![KeyAnswer { whole, ..answer(None) }];
+            state.take(ActorId::new(owner), &keys, &Given { progress: ConfigProgress::default(), held });
+        }
+        assert_eq!(state.conclude(&replica, |_| true)[0].2[..], [ActorId::new(2)]);
+    }
+
+    #[test]
+    fn foreign_keys_end_as_copies_or_as_absent() {
+        let replica = engine_at(1, 1_000_000);
+        replica.engine().set_plain("held", "value");
+        replica.store.slots.hold(&SlotSet::none(), &SlotSet::none());
+        let version = replica.store.version(b"held").expect("it was written");
         let keys = ["held", "missing"].map(|name| ReadKey::new(&replica.store, name.into()));
         let held = vec![answer(Some(version)), answer(None)];
         let mut state = RecallState::new(keys.clone(), Hlc::ZERO);
