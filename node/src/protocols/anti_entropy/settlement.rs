@@ -324,12 +324,14 @@ impl SyncService {
         let handed_until = queue.outbox.lock().handed_until();
         let mut deadline = Instant::now() + HANDOVER_TIMEOUT;
         loop {
-            if peer.is_open() && self.replica.fanout.is_sending(peer.node(), handed_until) {
+            if self.replica.fanout.is_sending(peer.node(), handed_until) {
                 deadline = Instant::now() + HANDOVER_TIMEOUT;
             }
             let handing = queue.outbox.lock().take_handoff_status();
             match handing {
                 HandoffStatus::Done => return Ok(()),
+                // The repair of a restarted peer waits for the end of this session.
+                HandoffStatus::UnderWay if !peer.is_open() => return Err(PeerError::Disconnected),
                 HandoffStatus::UnderWay if Instant::now() < deadline => sleep(RECHECK_INTERVAL).await,
                 HandoffStatus::UnderWay | HandoffStatus::Failed => {
                     return Err(PeerError::Protocol("large entries were not delivered"));
