@@ -307,8 +307,12 @@ impl Store {
             entry.expire(now_ms);
             self.hide_incoming(key, &mut entry, true);
             if apply_flush(key, &mut entry, shard.flushed()) {
-                let incoming =
-                    IncomingEntry { entry, writer: ANY_WRITER, source: Source::Own, verdict: Verdict::Merge };
+                let incoming = IncomingEntry {
+                    entry,
+                    writer: ANY_WRITER,
+                    source: Source::Answer,
+                    verdict: Verdict::Merge,
+                };
                 self.merge(shard, at, incoming, now_ms, |_, _| false);
             }
         }
