@@ -7,7 +7,7 @@ use rumour::sessions::CacheStore;
 use rumour::{Cache, Consistency, EvictionPolicy, Node, NodeBuilder, Ttl};
 use time::OffsetDateTime;
 use tower_sessions::session::{Id, Record};
-use tower_sessions::{CachingSessionStore, Session, SessionStore};
+use tower_sessions::{CachingSessionStore, Session, SessionStore, session_store};
 
 use super::{cluster, eventually};
 
@@ -138,4 +138,57 @@ async fn caching_store_refills_an_evicted_session_but_not_one_that_has_ended() {
     store.delete(&Id(1)).await.unwrap();
     store.save(&session).await.unwrap();
     assert_eq!(store.load(&Id(1)).await.unwrap(), None);
+}
+
+/// A store that keeps the id of every record that it is given.
+#[derive(Debug, Default, Clone)]
+struct Database(Arc<tokio::sync::Mutex<std::collections::BTreeMap<i128, Record>>>);
+
+#[async_trait::async_trait]
+impl SessionStore for Database {
+    async fn create(&self, record: &mut Record) -> session_store::Result<()> {
+        self.save(record).await
+    }
+
+    async fn save(&self, record: &Record) -> session_store::Result<()> {
+        self.0.lock().await.insert(record.id.0, record.clone());
+        Ok(())
+    }
+
+    async fn load(&self, id: &Id) -> session_store::Result<Option<Record>> {
+        Ok(self.0.lock().await.get(&id.0).cloned())
+    }
+
+    async fn delete(&self, id: &Id) -> session_store::Result<()> {
+        self.0.lock().await.remove(&id.0);
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn cookie_from_before_a_login_stays_logged_out_in_front_of_another_store() {
+    let node = Node::local().await.unwrap();
+    let front = CacheStore::new(&node.cache()).refilling();
+    log_in_and_out(Arc::new(CachingSessionStore::new(front, Database::default()))).await;
+
+    let database = Database::default();
+    log_in_and_out(Arc::new(CacheStore::new(&node.cache()).in_front_of(database.clone()))).await;
+    assert!(database.0.lock().await.is_empty(), "nothing depends on the cache");
+}
+
+async fn log_in_and_out(store: Arc<impl SessionStore>) {
+    let session = |id| Session::new(id, store.clone(), None);
+    let user = async |id| session(id).get::<String>("user").await.unwrap();
+    let visit = session(None);
+    visit.insert("cart", 1).await.unwrap();
+    visit.save().await.unwrap();
+
+    let login = session(visit.id());
+    login.flush().await.unwrap();
+    login.insert("user", "ada").await.unwrap();
+    login.save().await.unwrap();
+    assert_eq!((user(visit.id()).await, user(login.id()).await), (None, Some("ada".to_owned())));
+
+    session(login.id()).flush().await.unwrap();
+    assert_eq!((user(visit.id()).await, user(login.id()).await), (None, None));
 }

@@ -10,12 +10,13 @@ use std::fmt;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use futures_util::future::try_join;
 use ring::digest;
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use tower_sessions_core::session::{Id, Record};
-use tower_sessions_core::session_store::{Error, Result, SessionStore};
+use tower_sessions_core::session_store::{CachingSessionStore, Error, Result, SessionStore};
 
 use crate::api::cache::{Cache, SetRequest, TypedCache};
 use crate::base::consistency::Consistency;
@@ -24,6 +25,8 @@ use crate::replica::error::CacheError;
 
 /// How much longer than its session's lifetime a marker lasts. A save that is in flight ends well within this.
 const MARKER_MARGIN: Duration = Duration::from_secs(300);
+/// The value of a marker for an id under which the store behind the cache holds another session.
+const REPLACED: &[u8] = b"replaced";
 
 /// Keeps sessions in the cache, so that any replica of a service can serve any user. Requires the feature
 /// `sessions`.
@@ -33,7 +36,7 @@ const MARKER_MARGIN: Duration = Duration::from_secs(300);
 /// session's id, so whoever lists them cannot take over a session.
 ///
 /// Only `create` makes a session. `save` does nothing for a session that was deleted, has expired or was evicted,
-/// so a slow request cannot undo a logout. In front of another store, use [`refilling`](Self::refilling).
+/// so a slow request cannot undo a logout. In front of another store, use [`in_front_of`](Self::in_front_of).
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -86,8 +89,13 @@ impl CacheStore {
         Self { sessions: cache.typed(""), cache, ..self }
     }
 
-    /// Lets `save` store a session that the cache lacks, as `tower_sessions::CachingSessionStore` requires of its cache.
-    /// The store behind it then decides whether a slow request can undo a logout: it must refuse to save a deleted session.
+    /// Returns a store that keeps sessions in `store`, and caches them here. That store decides whether a slow request
+    /// can undo a logout: it must refuse to save a deleted session.
+    pub fn in_front_of<S: SessionStore + Clone>(self, store: S) -> impl SessionStore + Clone {
+        NewIds(CachingSessionStore::new(self.refilling(), store))
+    }
+
+    /// Lets `save` store a session that the cache lacks, as a store that combines this one with another requires.
     #[must_use]
     pub fn refilling(self) -> Self {
         Self { is_refilling: true, ..self }
@@ -120,8 +128,18 @@ impl CacheStore {
         self.cache.delete(self.key(id)).await.map(drop).map_err(failure)
     }
 
-    async fn has_marker(&self, id: &Id) -> Result<bool> {
-        Ok(self.cache.cached(self.marker_key(id).as_bytes()).await.map_err(failure)?.is_some())
+    async fn marker(&self, id: &Id) -> Result<Option<Bytes>> {
+        self.cache.cached(self.marker_key(id).as_bytes()).await.map_err(failure)
+    }
+
+    /// Hides an ended id for as long as the store behind the cache keeps the record that it has just created under it.
+    async fn hide(&self, id: &Id, ttl: Duration) -> Result<()> {
+        // A conditional write is evicted last.
+        let write = || self.cache.set(self.marker_key(id), REPLACED).ttl(ttl + MARKER_MARGIN);
+        if !write().if_present().await.map_err(failure)? {
+            write().await.map_err(failure)?;
+        }
+        Ok(())
     }
 
     /// Writes a marker that outlasts what a concurrent save stores: that save grants the session's lifetime anew.
@@ -147,9 +165,13 @@ impl SessionStore for CacheStore {
     async fn create(&self, record: &mut Record) -> Result<()> {
         let Some(ttl) = self.time_left(record) else { return Ok(()) };
         // A session that is flushed and then filled again arrives here with the id that was just deleted.
-        while self.has_marker(&record.id).await?
-            || !self.write(record, ttl)?.if_absent().await.map_err(failure)?
-        {
+        if self.marker(&record.id).await?.is_some() {
+            if self.is_refilling {
+                self.hide(&record.id, ttl).await?;
+            }
+            record.id = Id::default();
+        }
+        while !self.write(record, ttl)?.if_absent().await.map_err(failure)? {
             record.id = Id::default();
         }
         Ok(())
@@ -159,7 +181,7 @@ impl SessionStore for CacheStore {
         let Some(ttl) = self.time_left(record) else { return self.delete(&record.id).await };
         let write = self.write(record, ttl)?;
         let is_written = if self.is_refilling { write } else { write.if_present() }.await.map_err(failure)?;
-        if is_written && self.has_marker(&record.id).await? {
+        if is_written && self.marker(&record.id).await?.is_some() {
             self.remove(&record.id).await?;
         }
         Ok(())
@@ -167,9 +189,15 @@ impl SessionStore for CacheStore {
 
     async fn load(&self, id: &Id) -> Result<Option<Record>> {
         let record = async { self.sessions.get(self.key(id)).await.map_err(failure) };
-        match try_join(record, self.has_marker(id)).await? {
+        match try_join(record, self.marker(id)).await? {
+            // A miss would make the caller ask the store behind the cache.
+            (_, Some(marker)) if marker == REPLACED => Ok(Some(Record {
+                id: *id,
+                data: Default::default(),
+                expiry_date: OffsetDateTime::UNIX_EPOCH,
+            })),
             // A save has overwritten the logout, and may have been interrupted.
-            (Some(_), true) => self.remove(id).await.map(|()| None),
+            (Some(_), Some(_)) => self.remove(id).await.map(|()| None),
             (record, _) => Ok(record.map(|record| Record {
                 id: *id,
                 data: record.data.into_iter().collect(),
@@ -186,6 +214,30 @@ impl SessionStore for CacheStore {
             Ok(()) | Err(CacheError::OutOfMemory) => Ok(()),
             Err(error) => Err(failure(error)),
         }
+    }
+}
+
+/// Gives each new session an id of its own before any store sees it. A flushed session would keep its old one.
+#[derive(Debug, Clone)]
+struct NewIds<S>(S);
+
+#[async_trait]
+impl<S: SessionStore> SessionStore for NewIds<S> {
+    async fn create(&self, record: &mut Record) -> Result<()> {
+        record.id = Id::default();
+        self.0.create(record).await
+    }
+
+    async fn save(&self, record: &Record) -> Result<()> {
+        self.0.save(record).await
+    }
+
+    async fn load(&self, id: &Id) -> Result<Option<Record>> {
+        self.0.load(id).await
+    }
+
+    async fn delete(&self, id: &Id) -> Result<()> {
+        self.0.delete(id).await
     }
 }
 
