@@ -30,7 +30,6 @@ x-settings: &settings
   RUMOUR_REDIS_CERT_FILE: /etc/rumour/tls.crt
   RUMOUR_REDIS_CERT_KEY_FILE: /etc/rumour/tls.key
   RUMOUR_ADMIN: 127.0.0.1:7480
-  RUMOUR_MAX_MEMORY: 60%
   RUMOUR_SNAPSHOTS: /var/lib/rumour/snapshots
   RUMOUR_HANDOVER_TIMEOUT: 300s
   # A container that exited after `rumour leave` would be started again, as a new member.

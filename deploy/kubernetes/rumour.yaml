@@ -168,8 +168,6 @@ spec:
             # For the probes, `kubectl exec` and `kubectl port-forward`.
             - name: RUMOUR_ADMIN
               value: 127.0.0.1:7480
-            - name: RUMOUR_MAX_MEMORY
-              value: "60%"
           ports:
             - name: peers
               containerPort: 7400

@@ -136,6 +136,7 @@ class Region:
         command = [self.binary, "run", "--name", f"region-{self.name}", *flags]
         command += ["--key-file", os.path.join(self.folder, "cluster.key"), "--listen", f"{self.peer_ip}:7400"]
         command += ["--redis", f"{self.door_ip}:6379", "--admin", f"{self.door_ip}:7480"]
+        command += ["--protected-mode", "false"]
         for seed in seeds:
             command += ["--seed", f"{seed.peer_ip}:7400"]
         self.spawn(command)

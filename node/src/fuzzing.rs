@@ -29,7 +29,8 @@ use crate::replica::Replica;
 use crate::replica::snapshot::{self, Manifest, Part, SnapshotInfo, envelope};
 use crate::replica::tracking::subscriptions::Poll;
 use crate::runtime::{
-    AsksForAll, FiguresRequest, ForgetSeed, Forgotten, Goodbye, Greeting, PausePops, ReadClock, Settle,
+    AsksForAll, FiguresRequest, ForgetSeed, Forgotten, Goodbye, Greeting, KeepDialing, PausePops, ReadClock,
+    Settle,
 };
 
 /// Decodes a message and encodes it again. Returns `None` if the message is invalid.
@@ -42,6 +43,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<ReadClock>(),
     rpc::<configuration::StopNotice>(),
     rpc::<Goodbye>(),
+    rpc::<KeepDialing>(),
     rpc::<PausePops>(),
     rpc::<crate::runtime::WatchShortages>(),
     rpc::<Settle>(),
@@ -77,6 +79,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<crate::protocols::routing::ReignEntries>(),
     rpc::<crate::protocols::scripts::ScriptRequest>(),
     rpc::<crate::protocols::libraries::LibraryExchange>(),
+    rpc::<crate::protocols::libraries::LibraryChange>(),
     #[cfg(feature = "scripts")]
     rpc::<crate::protocols::long_scripts::Kill>(),
     rpc::<crate::protocols::pubsub::Broadcast>(),

@@ -202,6 +202,7 @@ pub mod internals {
     pub use crate::base::advice::shell_word;
     pub use crate::base::env::{Environment, Observer, Removal, SystemClock, WallClock};
     pub use crate::base::fault_points::{FaultPoint, Limit};
+    pub use crate::base::memory_plan::MaxMemory;
     pub use crate::base::process::{RESERVED_FILES, memory_limit_bytes, resident_bytes};
     pub use crate::engine::{
         Access, Condition, Elements, End, Engine, HyperLogLogWriter, ListWriter, PinGuard, SetExpiry,
@@ -214,7 +215,6 @@ pub mod internals {
     pub use crate::replica::report::inspection::{
         Agreement, EntrySummary, Inspection, KeyCopy, KeyName, Verification,
     };
-    pub use crate::replica::report::status::warnings::no_memory_limit;
     pub use crate::replica::store::KeyUse;
     pub use crate::runtime::PeerResources;
 }

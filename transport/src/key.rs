@@ -82,6 +82,13 @@ impl ClusterKey {
         Ok(self)
     }
 
+    /// Returns the [`admin_token`] of this key, and those of the other accepted keys.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn admin_tokens(&self) -> Vec<String> {
+        std::iter::once(&self.bytes).chain(&self.accepted).map(|bytes| admin_token(bytes)).collect()
+    }
+
     pub(crate) fn accepted(&self) -> impl Iterator<Item = ClusterKey> {
         self.accepted.iter().copied().map(Self::from_bytes)
     }
@@ -100,6 +107,12 @@ impl ClusterKey {
     pub(crate) fn derive(&self, purpose: &[&[u8]]) -> [u8; 32] {
         derive(SALT, &self.bytes, purpose)
     }
+}
+
+/// Derives a token for the admin port from a secret key. The token reveals nothing about the key.
+#[must_use]
+pub fn admin_token(secret: &[u8]) -> String {
+    format!("rumour-token-{}", hex::encode(derive(SALT, secret, &[b"admin token"])))
 }
 
 /// Derives 32 bytes for `purpose` from `salt` and `secret` with HKDF-SHA256.

@@ -54,7 +54,7 @@ pub use handler::{BoxFuture, Handler};
 pub use hello::{PeerInfo, Refusal, RefusalCode};
 pub use id::{ClusterName, NameError, NodeId};
 pub use identity::Identity;
-pub use key::ClusterKey;
+pub use key::{ClusterKey, admin_token};
 pub use options::{Congestion, NetworkOptions, UnknownCongestion};
 pub use peer::{MAX_GOSSIP_BYTES, Peer};
 #[doc(hidden)]

@@ -29,8 +29,8 @@ tls:
 metrics:
   enabled: false
 
-# Memory for entries: a size, or a share of the memory limit below. Connections and queues need more.
-maxMemory: 60%
+# Memory for entries: a size, or a share of the memory limit below. If empty, it is 60 %, or less in a small pod.
+maxMemory: ""
 
 # Equal request and limit: a pod that takes more than it asked for is the first to be evicted.
 resources:

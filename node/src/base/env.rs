@@ -168,6 +168,9 @@ pub trait Observer: Send + Sync + 'static {
     }
 }
 
+/// Returns the bytes that a node may use, if that is known.
+pub(crate) type AvailableMemory = Arc<dyn Fn() -> Option<u64> + Send + Sync>;
+
 /// Everything that differs between a real node and a simulated one.
 #[derive(Clone)]
 pub struct Environment {
@@ -179,11 +182,14 @@ pub struct Environment {
     pub seed: Option<u64>,
     /// The datagram socket to use in place of one bound to the listen address.
     pub binding: Option<Binding>,
+    /// The memory of the node's container or machine.
+    pub memory: AvailableMemory,
 }
 
 impl Default for Environment {
     fn default() -> Self {
-        Self { wall: Arc::new(SystemClock), observer: None, seed: None, binding: None }
+        let memory = Arc::new(super::process::memory_limit_bytes);
+        Self { wall: Arc::new(SystemClock), observer: None, seed: None, binding: None, memory }
     }
 }
 

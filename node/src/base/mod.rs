@@ -16,6 +16,7 @@ pub(crate) mod keyspace_events;
 pub(crate) mod kill_switch;
 pub(crate) mod lite;
 pub(crate) mod lock_order;
+pub(crate) mod memory_plan;
 #[cfg(feature = "objects")]
 pub(crate) mod object_location;
 pub(crate) mod operations;

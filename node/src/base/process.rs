@@ -22,7 +22,7 @@ pub fn memory_limit_bytes() -> Option<u64> {
 }
 
 /// Returns the memory limit of this process's cgroup, if that is less than the machine has.
-pub(crate) fn cgroup_memory_bytes() -> Option<u64> {
+fn cgroup_memory_bytes() -> Option<u64> {
     let groups = read_to_string("/proc/self/cgroup").ok()?;
     let limit = cgroup_limit(Path::new("/sys/fs/cgroup"), &groups)?;
     machine_memory_bytes().is_none_or(|machine| limit < machine).then_some(limit)
@@ -45,7 +45,7 @@ fn machine_memory_bytes() -> Option<u64> {
 }
 
 /// Returns the lowest memory limit of these cgroups and their ancestors. In a container, only the topmost
-/// cgroup is visible.
+/// cgroup is visible, but version 1 reports the limit of the hidden ones in `memory.stat`.
 fn cgroup_limit(root: &Path, groups: &str) -> Option<u64> {
     let limit = |line: &str| {
         let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
@@ -53,16 +53,21 @@ fn cgroup_limit(root: &Path, groups: &str) -> Option<u64> {
             // Above `memory.high` the kernel does not kill the process, but throttles it until it hardly runs.
             "" => (root.to_owned(), ["memory.max", "memory.high"].as_slice()),
             _ if controllers.split(',').any(|name| name == "memory") => {
-                (root.join("memory"), ["memory.limit_in_bytes"].as_slice())
+                (root.join("memory"), ["memory.limit_in_bytes", "memory.stat"].as_slice())
             }
             _ => return None,
         };
         let groups = Path::new(group.trim_start_matches('/')).ancestors();
         let folders = groups.map(|group| root.join(group));
         let paths = folders.flat_map(|folder| files.iter().map(move |file| folder.join(file)));
-        paths.filter_map(|path| read_to_string(path).ok()?.trim().parse::<u64>().ok()).min()
+        paths.filter_map(|path| limit_in(&read_to_string(path).ok()?)).min()
     };
     groups.lines().filter_map(limit).min()
+}
+
+fn limit_in(text: &str) -> Option<u64> {
+    let inherited = text.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
+    inherited.unwrap_or(text).trim().parse().ok()
 }
 
 fn number_after(file: &str, name: &str) -> Option<u64> {
@@ -164,6 +169,15 @@ mod tests {
         let limits = ["0::/a/b\n", "3:cpu:/a\n4:memory:/docker/unseen\n", "0::/\n"]
             .map(|groups| cgroup_limit(root.path(), groups));
         assert_eq!(limits, [Some(700), Some(900), None]);
+    }
+
+    #[test]
+    fn limit_of_a_hidden_ancestor_applies_in_v1() {
+        let root = cgroup_tree(&[
+            ("memory/memory.limit_in_bytes", "9223372036854771712\n"),
+            ("memory/memory.stat", "cache 7\nhierarchical_memory_limit 600\nhierarchical_memsw_limit 800\n"),
+        ]);
+        assert_eq!(cgroup_limit(root.path(), "4:memory:/pod/container\n"), Some(600));
     }
 
     #[test]

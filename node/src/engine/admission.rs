@@ -12,7 +12,10 @@ use crate::cluster::configuration::{ClusterConfig, ConfigurationChange};
 use crate::cluster::placement::Configuration;
 use crate::replica::error::{CacheError, ForgetError, NotReady};
 use crate::replica::report::events::{Events, RememberedEvent};
+use crate::replica::report::status::warnings::memory_warning;
 use crate::replica::report::status::{MemoryStatus, Status};
+#[cfg(feature = "redis")]
+use crate::replica::state::limits::SizeLimits;
 use crate::replica::state::limits::{Shortage, WriteLimits};
 use crate::replica::store::EvictionStatus;
 
@@ -67,6 +70,7 @@ impl Engine {
     pub fn status(&self) -> Status {
         self.inner.status.read(&self.inner, |status| {
             status.rate_limits = self.services().rate_limits.status();
+            status.warnings.extend(memory_warning(&self.inner.memory_plan(), self.inner.is_lite()));
             if let Some(control) = self.control() {
                 control.fill_status(status);
             }
@@ -103,6 +107,24 @@ impl Engine {
         if has_room { Ok(()) } else { Err(CacheError::OutOfMemory) }
     }
 
+    /// Like [`check_memory`](Self::check_memory), for a script or transaction that should not be stopped halfway.
+    #[cfg(feature = "redis")]
+    #[inline]
+    pub(crate) fn check_overdraft(&self) -> Result<(), CacheError> {
+        if self.inner.store.is_overdrawn() { Err(CacheError::OutOfMemory) } else { Ok(()) }
+    }
+
+    /// Returns the size limits for a value that one command builds in memory from a short request.
+    #[cfg(feature = "redis")]
+    pub(crate) fn limits_to_build(&self) -> SizeLimits {
+        let store = &self.inner.store;
+        let mut limits = self.inner.limits.configured;
+        if let quarter @ 1.. = usize::try_from(store.memory_use().max_bytes / 4).unwrap_or(usize::MAX) {
+            limits.collection_bytes = limits.collection_bytes.min(quarter.max(store.command_bytes()));
+        }
+        limits
+    }
+
     pub(crate) fn limits(&self) -> &WriteLimits {
         &self.inner.limits
     }
@@ -135,8 +157,8 @@ impl Engine {
     ///
     /// A node with a new name also waits until every member is connected and has caught up, for at most
     /// `accept_loss_after`. For a node with a member's name, it is enough to have copied its slots from all other
-    /// nodes while nodes that are down block membership changes. A node whose seeds all lead back to itself is
-    /// ready after `join_patience`. A node that is ready without having caught up does not count towards quorums.
+    /// nodes while nodes that are down block membership changes. A node that is ready without having caught up
+    /// does not count towards quorums.
     ///
     /// A node that [owns nothing](crate::NodeBuilder::own_nothing) is ready while it is connected to a member.
     ///

@@ -29,6 +29,7 @@ pub(crate) mod testing;
 mod types;
 mod write;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Weak};
 
@@ -108,7 +109,7 @@ pub struct Engine {
     /// The parent span of the operations on this handle.
     trace: Option<Arc<TraceParent>>,
     /// Copies of entries that this handle reads instead of the current ones.
-    snapshots: Vec<(bytes::Bytes, rumour_crdt::Entry)>,
+    snapshots: BTreeMap<bytes::Bytes, rumour_crdt::Entry>,
 }
 
 impl fmt::Debug for Engine {
@@ -137,7 +138,7 @@ impl Engine {
             holds_turn: false,
             lookups: None,
             trace: None,
-            snapshots: Vec::new(),
+            snapshots: BTreeMap::new(),
         }
     }
 

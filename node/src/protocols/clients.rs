@@ -111,6 +111,10 @@ pub(crate) trait ClientPort: Send + Sync {
 pub(crate) struct ClientService {
     peers: Arc<Peers>,
     ports: Mutex<Vec<Weak<dyn ClientPort>>>,
+    /// For each Redis port, whether it needs a secret now.
+    guards: Mutex<Vec<Arc<dyn Fn() -> bool + Send + Sync>>>,
+    /// The admin tokens that follow from the node's key.
+    pub(crate) derived_tokens: Mutex<Vec<String>>,
     lookups: Mutex<RecentLookups>,
     /// The limits on the unread replies of a client that is neither a subscriber nor a monitor.
     pub(crate) reply_limits: Mutex<BacklogLimits>,
@@ -121,9 +125,21 @@ impl ClientService {
         Self {
             peers: peers.clone(),
             ports: Mutex::default(),
+            guards: Mutex::default(),
+            derived_tokens: Mutex::default(),
             lookups: Mutex::default(),
             reply_limits: Mutex::new(BacklogLimits::NONE),
         }
+    }
+
+    pub(crate) fn add_guard(&self, needs_secret: impl Fn() -> bool + Send + Sync + 'static) {
+        self.guards.lock().push(Arc::new(needs_secret));
+    }
+
+    /// Returns whether a Redis port needs a secret. No other port may then give out data without one.
+    pub(crate) fn needs_secret(&self) -> bool {
+        let guards = self.guards.lock().clone();
+        guards.iter().any(|needs_secret| needs_secret())
     }
 
     pub(crate) fn add_port(&self, port: Weak<dyn ClientPort>) {

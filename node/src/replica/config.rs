@@ -10,6 +10,7 @@ pub use rumour_crdt::ExpiryPolicy;
 use rumour_transport::{ClusterKey, ClusterName, NetworkOptions, NodeId};
 
 use crate::base::keyspace_events::KeyspaceEvents;
+use crate::base::memory_plan::{MemoryPlan, MemorySettings};
 use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::base::timeouts::DEFAULT_SKEW;
@@ -40,6 +41,18 @@ pub enum Credentials {
         /// The trusted CAs, one of which must have issued each peer's certificate.
         ca: String,
     },
+}
+
+impl Credentials {
+    /// Returns the admin tokens that follow from the key, the one for the key in use first.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn admin_tokens(&self) -> Vec<String> {
+        match self {
+            Self::ClusterKey(key) => key.admin_tokens(),
+            Self::Certificates { key, .. } => vec![rumour_transport::admin_token(key.trim().as_bytes())],
+        }
+    }
 }
 
 /// Omits the private key.
@@ -156,6 +169,9 @@ pub(crate) struct Config {
     pub(crate) zone: String,
     pub(crate) tuning: Tuning,
     pub(crate) memory: MemoryLimit,
+    pub(crate) memory_settings: MemorySettings,
+    /// The plan at the start.
+    pub(crate) memory_plan: MemoryPlan,
     pub(crate) namespaces: Vec<NamespaceSettings>,
     pub(crate) near_bytes: u64,
     pub(crate) value_bytes: usize,

@@ -21,6 +21,7 @@ impl Runtime {
         let transport = &self.transport;
         transport.renew(&identity).map_err(|error| NodeError::Config(error.to_string()))?;
         *self.certificate.lock() = expiry(credentials, &identity);
+        *self.services.clients.derived_tokens.lock() = credentials.admin_tokens();
         Ok(())
     }
 

@@ -14,7 +14,7 @@ use super::forget::Forgotten;
 use super::lite::WatchShortages;
 use super::settling::Settle;
 use super::silent_seeds::ForgetSeed;
-use super::stop::{Goodbye, PausePops};
+use super::stop::{Goodbye, KeepDialing, PausePops};
 use crate::api::cache;
 use crate::cluster::agreement;
 use crate::cluster::configuration::{Candidacy, ClusterState, LeaseRequest, Maintenance, StopNotice};
@@ -31,7 +31,7 @@ use crate::protocols::forwarding::{
 use crate::protocols::inspection::{DescribeKeys, NameKeys, SlotDigests, SlotVersions};
 use crate::protocols::invalidation::Invalidated;
 use crate::protocols::invalidation::flush::ConfirmFlush;
-use crate::protocols::libraries::LibraryExchange;
+use crate::protocols::libraries::{LibraryChange, LibraryExchange};
 use crate::protocols::loading::LoadRequest;
 use crate::protocols::locks::{GroupRequest, RaftRequest};
 #[cfg(feature = "scripts")]
@@ -80,6 +80,7 @@ impl Runtime {
             ReadClock::KIND => request.serve::<ReadClock>(&services.peers).await,
             StopNotice::KIND => request.serve::<StopNotice>(self).await,
             Goodbye::KIND => request.serve::<Goodbye>(self).await,
+            KeepDialing::KIND => request.serve::<KeepDialing>(self).await,
             ClusterState::KIND => request.serve::<ClusterState>(self).await,
             agreement::Request::KIND => request.serve::<agreement::Request>(self).await,
             Candidacy::KIND => request.serve::<Candidacy>(self).await,
@@ -144,6 +145,7 @@ impl Runtime {
             WaiterReport::KIND => request.serve::<WaiterReport>(&services.waiting).await,
             PausePops::KIND => request.serve::<PausePops>(self).await,
             AwaitHolders::KIND => request.serve::<AwaitHolders>(self).await,
+            LibraryChange::KIND => request.serve::<LibraryChange>(&services.libraries).await,
             LibraryExchange::KIND => request.serve::<LibraryExchange>(&services.libraries).await,
             #[cfg(feature = "scripts")]
             Kill::KIND => request.serve::<Kill>(&services.long_scripts).await,

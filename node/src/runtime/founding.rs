@@ -27,11 +27,15 @@ impl Runtime {
         let began = Instant::now();
         loop {
             let changed = self.replica.progress_changed.notified();
-            if self.has_cluster() {
+            let is_decided = self.snapshots.is_start_decided();
+            let awaits_seeds = self.poll_seed_wait();
+            if is_decided && self.has_cluster() {
                 return;
             }
+            // A node that loads a snapshot is not waiting for anyone.
+            let is_waiting = !self.has_cluster() && (is_decided || awaits_seeds);
             let is_joining = matches!(*self.outcome.borrow(), Outcome::Joining);
-            if is_joining && began.elapsed() >= START_TIMEOUT && self.has_tried_seeds() {
+            if is_waiting && is_joining && began.elapsed() >= START_TIMEOUT && self.has_tried_seeds() {
                 let failures = self.describe_dial_failures();
                 tracing::warn!(failures, "not serving, because {}", NotReady::NoCluster);
                 self.replica.phase.wait_for_cluster();
@@ -56,9 +60,10 @@ impl Runtime {
         let addrs = seed.addrs.lock().clone();
         // One host may have an address of each IP family.
         let ipv4 = addrs.iter().filter(|addr| addr.is_ipv4()).count();
-        if ipv4 > 1 || addrs.len() - ipv4 > 1 {
+        let own = addrs.iter().filter(|addr| self.addresses.own_addrs.lock().contains(addr)).count();
+        if own < addrs.len() && (ipv4 > 1 || addrs.len() - ipv4 > 1) {
             SeedRole::Several
-        } else if !addrs.iter().any(|addr| self.addresses.own_addrs.lock().contains(addr)) {
+        } else if own == 0 {
             addrs.iter().find_map(|addr| self.met_node_at(*addr)).map_or(SeedRole::Silent, SeedRole::Answered)
         } else if seed.is_address() || addrs.iter().all(|addr| addr.ip().is_loopback()) {
             SeedRole::OwnAddress

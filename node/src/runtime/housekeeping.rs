@@ -14,8 +14,6 @@ use crate::replica::store::ExpiryCursor;
 const EXPIRY_TICK: Duration = Duration::from_millis(100);
 /// Time between two checks for foreign copies.
 const FOREIGN_COPIES_TICK: Duration = Duration::from_millis(500);
-/// Time between two checks of the memory use of namespaces.
-const NAMESPACE_LIMITS_TICK: Duration = Duration::from_secs(1);
 /// Records examined under one lock without yielding. This takes about 50 microseconds when all of them
 /// expire.
 const RECORDS_PER_LOCK: usize = 100;
@@ -36,16 +34,6 @@ impl Runtime {
             self.replica.loading.expire(now, self.replica.clock.now_ms());
             self.services.tracking.maintain_subscriptions();
             while self.replica.foreign_copies().clear_foreign() {
-                worker::yield_between_steps().await;
-            }
-        }
-    }
-
-    /// Applies changed memory limits of namespaces, and evicts the excess that writes have left.
-    pub(super) async fn namespace_limits_loop(self: Arc<Self>) {
-        loop {
-            sleep(NAMESPACE_LIMITS_TICK).await;
-            while self.replica.store.namespace_limits().maintain_shares() {
                 worker::yield_between_steps().await;
             }
         }

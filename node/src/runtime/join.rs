@@ -28,18 +28,13 @@ const FILL_STALL_TIMEOUT: Duration = SILENCE_LIMIT;
 
 impl Runtime {
     pub(super) async fn join_task(self: Arc<Self>) {
-        self.snapshots.start_decided().await;
-        while self.poll_seed_wait() {
-            sleep(JOIN_TICK).await;
-        }
-        if self.replica.is_lite() {
-            self.await_links().await;
-        } else {
-            self.await_cluster().await;
-        }
+        self.await_cluster().await;
         // The wait does not count towards the join deadline.
         let peers = self.peers.met_owners().into_iter().map(|peer| peer.info().addr);
         self.joining.lock().resume(peers, Instant::now() + self.tuning.join_patience);
+        if self.replica.is_lite() {
+            self.await_links().await;
+        }
         while !self.replica.is_lite() && !self.may_serve() {
             let has_all_clocks = {
                 let joining = self.joining.lock();

@@ -24,6 +24,7 @@ mod join;
 mod lite;
 mod maintenance;
 mod members;
+mod memory;
 pub(crate) mod node;
 mod open;
 mod report;
@@ -65,7 +66,7 @@ pub use self::departed_peers::PeerResources;
 pub(crate) use self::{
     clocks::ReadClock, configuration::AsksForAll, connections::Greeting, control::FiguresRequest,
     forget::Forgotten, lite::WatchShortages, settling::Settle, silent_seeds::ForgetSeed, stop::Goodbye,
-    stop::PausePops,
+    stop::KeepDialing, stop::PausePops,
 };
 
 /// Everything the tasks of one node share.

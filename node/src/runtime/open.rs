@@ -113,6 +113,7 @@ impl Runtime {
             tuning: config.tuning.clone(),
             handover_timeout: config.handover_timeout,
         });
+        *runtime.services.clients.derived_tokens.lock() = config.credentials.admin_tokens();
         runtime.services.pubsub.start_with_events(config.keyspace_events);
         if let Some(disk) = disk {
             runtime.replica.store.set_disk_tier(disk.clone());
@@ -131,7 +132,7 @@ impl Runtime {
         runtime.peers.spawn(runtime.services.routing.clone().detect_pauses());
         runtime.peers.spawn(runtime.clone().removal_loop());
         runtime.peers.spawn(runtime.clone().spent_shares_loop());
-        runtime.peers.spawn(runtime.clone().namespace_limits_loop());
+        runtime.peers.spawn(runtime.clone().memory_loop(config.memory_settings, environment.memory));
         runtime.peers.spawn(runtime.clone().departed_peers_loop());
         runtime.peers.spawn(runtime.services.eviction.clone().run(runtime.clone()));
         runtime.peers.spawn(runtime.clone().foreign_copies_loop());
@@ -193,6 +194,7 @@ fn replica(
         strong: StrongPrefixes::new(&config.locks.declared.strong),
         limits: WriteLimits::new(config.value_bytes, config.collection_bytes),
         memory: config.memory,
+        memory_plan: config.memory_plan,
         near_bytes: config.near_bytes,
         route: config.route,
         partition: config.partition,

@@ -72,11 +72,15 @@ impl AddressBook {
         let started = self.started;
         let limit = started + FIRST_LOOKUP_TIMEOUT;
         let names = self.seeds.iter().filter(|seed| !seed.is_address());
-        let listens = self.may_be_former_member && !self.has_other_seed();
-        let listened = if listens { started + LISTEN_TIME } else { started };
+        let listened = if self.depends_on_dials() { started + LISTEN_TIME } else { started };
         names
             .map(|seed| seed.looked_up_at.get().map_or(limit, |at| limit.min(*at)))
             .fold(listened, Instant::max)
+    }
+
+    /// Whether this node finds its cluster after a restart only if a peer dials it.
+    pub(super) fn depends_on_dials(&self) -> bool {
+        self.may_be_former_member && !self.has_other_seed()
     }
 
     /// Whether every seed has an address.
@@ -218,7 +222,8 @@ impl Seed {
 /// addresses.
 fn reachable(local: Option<SocketAddr>, addrs: impl Iterator<Item = SocketAddr>) -> Vec<SocketAddr> {
     let ipv4_only = local.is_some_and(|local| local.is_ipv4());
-    addrs.filter(|addr| addr.is_ipv4() || !ipv4_only).take(ADDRESSES_LIMIT).collect()
+    let mut seen = BTreeSet::new();
+    addrs.filter(|addr| (addr.is_ipv4() || !ipv4_only) && seen.insert(*addr)).take(ADDRESSES_LIMIT).collect()
 }
 
 #[cfg(test)]

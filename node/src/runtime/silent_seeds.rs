@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Runtime;
+use super::seeds::Seed;
 use crate::base::timeouts::SLOW_REPLY_TIMEOUT;
 use crate::cluster::gossip::{SilentNode, WaitState};
 use crate::protocols::peers::{Rpc, Serve, VERSION_6};
@@ -19,9 +20,6 @@ impl Runtime {
     /// Updates the silent seeds, and returns whether this node must wait for all of them.
     pub(super) fn poll_seed_wait(&self) -> bool {
         let waits_for_all = self.replica.needs_latest_data();
-        if self.replica.is_lite() && !waits_for_all {
-            return false;
-        }
         let limit = self.replica.cluster.lock().accept_loss_after().filter(|_| waits_for_all);
         let silent = if self.has_cluster() { Vec::new() } else { self.find_silent_nodes() };
 
@@ -85,8 +83,11 @@ impl Runtime {
     /// Ends the wait for a silent node, or for all addresses of a seed as it is written. Returns whether this node waited.
     fn end_wait_for(&self, alias: &str) -> bool {
         let written = self.addresses.seeds.iter().find(|seed| seed.text == alias);
-        let Some(seed) = written.filter(|seed| !seed.is_address() && !self.has_cluster()) else {
-            return self.addresses.seed_wait.lock().forget(alias);
+        let was_silent = self.addresses.seed_wait.lock().forget(alias);
+        // While other nodes are silent, an address that answers is a mistake.
+        let is_meant = |seed: &&Seed| !seed.is_address() || !self.addresses.seed_wait.lock().is_waiting();
+        let Some(seed) = written.filter(|seed| is_meant(seed) && !self.has_cluster()) else {
+            return was_silent;
         };
         let addrs = seed.addrs.lock().clone();
         self.addresses.seed_wait.lock().forget_name(alias, &addrs);

@@ -232,7 +232,8 @@ impl Runtime {
         if !is_cluster_ending {
             self.services.progress.send_last_confirmation().await;
         }
-        self.send_goodbye(for_good, patience).await;
+        let needs_dials = !departure.is_leave && self.addresses.depends_on_dials();
+        self.send_goodbye(for_good, needs_dials, patience).await;
         self.peers.stop.cancel();
         if is_cluster_ending {
             let _ = timeout(patience, self.transport.close()).await;
@@ -374,11 +375,14 @@ impl Runtime {
         }
     }
 
-    async fn send_goodbye(&self, for_good: bool, patience: Duration) {
+    async fn send_goodbye(&self, for_good: bool, needs_dials: bool, patience: Duration) {
         let mut goodbyes = tokio::task::JoinSet::new();
         for peer in self.peers.connected() {
             let peers = self.peers.clone();
             goodbyes.spawn(async move {
+                if needs_dials {
+                    let _ = peers.unless_silent(&peer, KeepDialing.send(&peer, GOODBYE_TIMEOUT)).await;
+                }
                 let goodbye = Goodbye { for_good };
                 peers.unless_silent(&peer, goodbye.send(&peer, GOODBYE_TIMEOUT)).await
             });
@@ -427,6 +431,23 @@ impl Serve<Goodbye> for Runtime {
         self.view_changed(events);
         // The peer closes the connection after this reply, which would leave updates in doubt.
         self.services.forwarding.drain_forwarded(Some(from.incarnation), FORWARDED_TIMEOUT).await;
+        Ok(())
+    }
+}
+
+/// Asks a peer to dial the sender after its stop, because it has no seeds with which to find its cluster again.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct KeepDialing;
+
+impl Rpc for KeepDialing {
+    const KIND: u8 = 212;
+    const SINCE: u16 = VERSION_6 + 1;
+    type Reply = ();
+}
+
+impl Serve<KeepDialing> for Runtime {
+    async fn serve(self: &Arc<Self>, from: &PeerInfo, _: KeepDialing) -> Result<(), RequestRefused> {
+        self.peers.view.lock().await_return(from);
         Ok(())
     }
 }

@@ -13,6 +13,7 @@ mod library_crdts;
 mod lists;
 mod loading;
 mod locks;
+mod memory_limit;
 mod module_layers;
 mod natural_guesses;
 mod pubsub;

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::shared::http::request;
 use crate::slots::{settled_cluster, wait_settled};
-use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, cluster, local, wait_for, write_keys};
+use crate::support::{Node, PATIENCE, Spec, TempDir, cluster, local, wait_for, write_keys};
 
 /// Sends a GET request. Returns the status code and the body.
 pub(crate) fn get(node: &Node, path: &str) -> Result<(u16, String), String> {

@@ -130,6 +130,8 @@ fn refuses_commands_while_waiting_for(host: &str) {
     assert_eq!(status["state"], "joining");
     let replies = node.client().say_all(&["SET k v", "GET k", "DBSIZE", "FLUSHALL"]);
     assert!(replies.iter().all(|reply| reply.is_error("LOADING ")), "{replies:?}");
+    node.wait_log("not serving");
+    assert!(node.say("SET k v").is_error("LOADING ") && node.run(&["forget", &seed]).status.success());
     node.wait_ready(PATIENCE);
     assert_eq!(node.say("SET k v"), Reply::ok());
 }

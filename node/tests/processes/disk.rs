@@ -74,5 +74,5 @@ fn full_disk_is_counted_and_the_node_keeps_serving() {
 fn disk_requires_max_disk_and_max_memory() {
     let spec = Spec::keyed(&TempDir::new(), "a").with("--disk", "evicted");
     assert!(spec.fails(2).contains("--max-disk"));
-    assert!(spec.with("--max-disk", "1gb").fails(2).contains("--max-memory"));
+    assert!(spec.with("--max-disk", "1gb").with("--max-memory", "0").fails(2).contains("--max-memory"));
 }

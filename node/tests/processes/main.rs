@@ -16,6 +16,8 @@ mod cluster;
 mod compression;
 mod configuration;
 mod conflicts;
+mod default_access;
+mod default_limits;
 mod deletes;
 mod demo;
 mod departure;

@@ -32,14 +32,15 @@ fn assert_unharmed(node: &mut Node, resident_before_kib: u64, growth_limit_kib: 
 /// Starts an outsider, and checks that it can neither join nor read and that both sides report the reason.
 fn is_turned_away(stranger: &Spec, node: &mut Node, reason: &str, told: &str) {
     let resident = node.resident_kib();
-    let stranger = stranger.clone().seed(node.spec.peer()).serve();
+    let stranger = stranger.clone().seed(node.spec.peer()).start();
     node.wait_refused(reason, 1);
+    stranger.wait_status(PATIENCE, |_| true);
     let says_why = |seed: &Value| seed["error"].as_str().is_some_and(|error| error.contains(told));
     let seed =
         wait_value("the stranger says what is wrong", || stranger.status()["seeds"][0].clone(), says_why);
     assert_eq!(seed["reached"], false);
-    assert_eq!(stranger.members().expect("it answers"), ["stranger healthy"]);
-    assert_eq!(stranger.say("GET secret"), Reply::Nil);
+    assert_eq!(stranger.members().expect("it answers"), ["stranger joining"]);
+    assert!(stranger.say("GET secret").is_error("LOADING "));
     assert_unharmed(node, resident, GROWTH_LIMIT_KIB);
 }
 

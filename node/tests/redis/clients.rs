@@ -16,7 +16,7 @@ fn redis_cli(door: &Door, args: &[&str], input: &str) -> String {
 #[test]
 #[ignore = "needs python3 with redis-py"]
 fn a_redis_py_session_runs_in_both_protocols() {
-    let door = Door::open_with(|config| config.password = Some(Password::new("pw")));
+    let door = Door::open_on(|node| node.max_memory(0), |config| config.password = Some(Password::new("pw")));
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/redis/support/session.py");
     for protocol in ["2", "3"] {
         printed_by(Command::new("python3").args([script, &door.addr.port().to_string(), protocol]));

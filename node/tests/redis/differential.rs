@@ -56,7 +56,7 @@ fn compare(ours: &mut Client, real: &mut Client, request: &[&str]) {
 #[test]
 #[ignore = "needs redis-server"]
 fn scripted_commands_get_the_replies_of_redis_in_both_protocols() {
-    let (door, redis) = (Door::open(), Server::redis(&[]));
+    let (door, redis) = (Door::unlimited(), Server::redis(&[]));
     let mut differences = Vec::new();
     for protocol in ["2", "3"] {
         let (mut ours, mut real) = (door.client(), redis.client());

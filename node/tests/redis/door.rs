@@ -247,7 +247,7 @@ fn info_has_the_fields_that_clients_expect() {
         "# Server\nredis_version:7.4.0\n",
         "\nrumour_version:",
         "\narch_bits:64\n",
-        "\nmaxmemory_policy:noeviction\n",
+        "\nmaxmemory_policy:allkeys-lfu\n",
         "\nloading:0\n",
         "\nrole:master\n",
         "\ncluster_enabled:0\n",

@@ -69,6 +69,15 @@ fn library_from_a_snapshot_cannot_be_loaded_again() {
 }
 
 #[test]
+fn users_of_a_cluster_change_only_through_their_file() {
+    let nodes = Nodes::start(2, |node| node);
+    for request in ["ACL SETUSER app on nopass", "ACL DELUSER app"] {
+        assert!(nodes[1].client().say(request).line().contains("--redis-users-file"));
+    }
+    assert_eq!(nodes[1].client().say("ACL USERS").texts(), ["default"]);
+}
+
+#[test]
 fn administrative_commands_succeed_at_every_node() {
     let folder = TempDir::new().unwrap();
     let location = folder.path().to_str().unwrap().to_owned();
@@ -81,8 +90,6 @@ fn administrative_commands_succeed_at_every_node() {
             "FUNCTION FLUSH",
             "FLUSHDB",
             "FLUSHALL",
-            "ACL SETUSER app",
-            "ACL DELUSER app",
             "CONFIG SET notify-keyspace-events Ex",
             "CONFIG RESETSTAT",
             "SLOWLOG RESET",

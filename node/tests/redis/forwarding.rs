@@ -11,7 +11,11 @@ use crate::tracking::{dropped, listening};
 /// Starts two nodes with one owner per key. Also returns a key of the second node, which keeps its slot when text is
 /// appended.
 fn two_nodes() -> (Nodes, String) {
-    let nodes = Nodes::start(2, |node| node.replicas(Replicas::Count(NonZeroU16::MIN)));
+    let nodes = Nodes::start_equipped(
+        2,
+        |node| node.replicas(Replicas::Count(NonZeroU16::MIN)),
+        |door, _| crate::support::with_users(door, "user limited on nopass +@all ~*open"),
+    );
     eventually("each owns a half", || {
         let mut slots = nodes.iter().map(|door| door.node.status().slots);
         slots.all(|slots| slots.served == slots.owned && slots.served < 16_384 && !slots.moving)
@@ -45,7 +49,6 @@ fn pipeline_of_local_and_foreign_keys_is_answered_in_order() {
 fn receiver_checks_permissions_and_reports_the_command() {
     let (nodes, key) = two_nodes();
     let (mut client, mut monitor) = (nodes[0].client(), nodes[0].client());
-    client.say(&format!("ACL SETUSER limited on nopass +@all ~{key}open"));
     assert_eq!(client.say("AUTH limited any"), line("+OK"));
     assert_eq!(monitor.say("MONITOR"), line("+OK"));
     client.send(format!("INCR {key}open\r\nINCR {key}closed\r\nSADD {key}open a\r\n").as_bytes());

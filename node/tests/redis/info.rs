@@ -39,7 +39,7 @@ fn counted(client: &mut Client) -> BTreeMap<String, String> {
 #[test]
 #[ignore = "needs redis-server"]
 fn hits_errors_and_calls_are_counted_as_redis_counts_them() {
-    let (door, redis) = (Door::open(), Server::redis(&[]));
+    let (door, redis) = (Door::unlimited(), Server::redis(&[]));
     let (mut ours, mut real, mut differences) = (door.client(), redis.client(), Vec::new());
     // `INFO` uses separate connections, because inside a transaction it would be queued.
     let (mut our_watcher, mut real_watcher) = (door.client(), redis.client());

@@ -11,7 +11,6 @@ fn check_sort_patterns(non_owner: &Door, owner: &Door, tag: &str) {
     let mut client = non_owner.client();
     assert_eq!(client.say(&format!("SORT_RO {tag}set GET {tag}secret*")).texts(), ["7"]);
 
-    assert_line(&mut client, &format!("ACL SETUSER restricted on nopass ~{tag}set +@all"), "+OK");
     assert_line(&mut client, "AUTH restricted any", "+OK");
     assert_eq!(client.say(&format!("SORT_RO {tag}set")).texts(), ["1"]);
     for option in ["BY", "GET"] {
@@ -75,7 +74,11 @@ fn check_tracking(non_owner: &Door, owner: &Door, key: &str) {
 #[test]
 fn permissions_watch_and_tracking_work_through_a_non_owner() {
     // With one owner per key, no check depends on the delay of replication.
-    let nodes = Nodes::start(2, |node| node.replicas(Replicas::Count(1.try_into().unwrap())));
+    let nodes = Nodes::start_equipped(
+        2,
+        |node| node.replicas(Replicas::Count(1.try_into().unwrap())),
+        |door, _| crate::support::with_users(door, "user restricted on nopass ~*set +@all"),
+    );
     eventually("each slot is served only by its owner", || {
         let mut slots = nodes.iter().map(|door| door.node.status().slots);
         slots.all(|slots| slots.served == slots.owned && slots.owned > 0 && !slots.moving)

@@ -175,15 +175,25 @@ fn long_pipelines_keep_their_order() {
 
 #[test]
 fn receiving_node_checks_the_permissions_of_its_users() {
-    let nodes = routed(Route::All);
+    let nodes = Nodes::start_equipped(
+        3,
+        |node| node.route(Route::All),
+        |door, _| crate::support::with_users(door, "user app on >p ~app:* +@all -del"),
+    );
     let (mut operator, mut client) = (nodes[1].client(), nodes[1].client());
-    operator.say("ACL SETUSER app on >p ~app:* +@all -del");
     client.say("AUTH app p");
     let replies = client.say_all(&["INCR app:n", "INCR other", "DEL app:n", "INCR app:n"]);
     assert!(is_error(&replies[1], "NOPERM") && is_error(&replies[2], "NOPERM"), "{replies:?}");
     assert_eq!(replies[3], line(":2"));
     assert_eq!(operator.say("EXISTS other"), line(":0"));
-    client.say_all(&["MULTI", "INCR app:n", "GET app:n"]);
+}
+
+#[test]
+fn routed_transaction_checks_the_permissions_again() {
+    let door = Door::open_on(|node| node.route(Route::All), |_| {});
+    let (mut operator, mut client) = (door.client(), door.client());
+    operator.say_all(&["ACL SETUSER app on >p ~app:* +@all", "SET app:n 2"]);
+    client.say_all(&["AUTH app p", "MULTI", "INCR app:n", "GET app:n"]);
     operator.say("ACL SETUSER app -incr");
     let replies = client.say("EXEC");
     assert!(is_error(&replies.items()[0], "NOPERM"), "the permission ended before EXEC: {replies:?}");

@@ -132,10 +132,18 @@ fn a_script_is_atomic_and_found_through_every_node() {
 
 #[test]
 fn the_permissions_of_the_receiving_node_apply_inside_a_script() {
-    let nodes = Nodes::start(2, |node| node);
+    let nodes = Nodes::start_equipped(
+        2,
+        |node| node,
+        |door, _| {
+            crate::support::with_users(
+                door,
+                "user u on >secret +@all -del ~mine:* resetchannels &own (+get ~shared)",
+            )
+        },
+    );
     for door in nodes.iter() {
         let mut client = door.client();
-        client.say("ACL SETUSER u on >secret +@all -del ~mine:* resetchannels &own (+get ~shared)");
         client.say("AUTH u secret");
         for call in ["'get', 'other'", "'del', 'mine:a'", "'publish', 'c', 'm'", "'set', 'shared', 1"] {
             let reply = eval(&mut client, &format!("return redis.call({call})"), &[]);

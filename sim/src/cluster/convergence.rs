@@ -195,7 +195,9 @@ impl Cluster {
         self.with_nodes(group, |_, running| {
             let engine = running.node.engine();
             let memory = engine.memory();
-            let has_policy = memory.max_bytes > 0 && memory.policy != EvictionPolicy::NoEviction;
+            let has_policy = self.has_memory_limits()
+                && memory.max_bytes > 0
+                && memory.policy != EvictionPolicy::NoEviction;
             holders.push(Holder {
                 watch: running.watch.clone(),
                 engine,

@@ -59,6 +59,10 @@ impl Cluster {
                     format!("{name}: the cells of slots {stale:?} are not the sums of their entries");
                 self.violation("incremental digest = rebuilt digest", detail);
             }
+            let engine = running.node.engine();
+            if engine.is_serving() && engine.configuration().is_none() {
+                self.violation("a node serves only as a part of its cluster", name.to_string());
+            }
             let status = running.node.status();
             let memory = &status.memory;
             // A node with nothing left to evict may stay over the limit, and keys that clients are using

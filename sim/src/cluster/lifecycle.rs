@@ -15,8 +15,8 @@ use rumour::{EvictionPolicy, NamespaceSettings, Node, NodeError};
 use rumour_crdt::Stamp;
 
 use super::{
-    Cluster, LEASE_LIMIT, LOADED_PREFIX, PARENT_PREFIX, Running, SEEDS, STRONG_PREFIX, TAGGED_NAMESPACE,
-    TAGGED_PREFIX, UNLIMITED_PREFIX, node_name,
+    CONTAINER_BYTES, Cluster, LEASE_LIMIT, LOADED_PREFIX, PARENT_PREFIX, Running, SEEDS, STRONG_PREFIX,
+    TAGGED_NAMESPACE, TAGGED_PREFIX, UNLIMITED_PREFIX, node_name,
 };
 use crate::check::{Protection, Replica, Watch};
 use crate::net::node_address;
@@ -27,6 +27,15 @@ const LOAD_LIMIT: Duration = Duration::from_secs(5);
 /// How long a value may be served as stale after it expires.
 const STALE_FOR: Duration = Duration::from_secs(20);
 
+/// How a starting node looks for its cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Search {
+    Seeds,
+    /// It founds a cluster by itself if its seeds are silent.
+    SeedsOrAlone,
+    NoSeeds,
+}
+
 impl Cluster {
     /// Starts a node without waiting until it serves.
     ///
@@ -34,15 +43,20 @@ impl Cluster {
     /// Returns the node's startup error. If the node is already running, returns an address-in-use error
     /// instead of panicking.
     pub async fn start(&self, node: usize) -> Result<(), NodeError> {
-        self.start_above(node, Stamp::ZERO, SEEDS).await
+        self.start_above(node, Stamp::ZERO, Search::Seeds).await
     }
 
-    /// Starts a node without seeds, so that it founds its own cluster.
+    /// Starts a node without seeds. It founds its own cluster, unless a former peer contacts it first.
     ///
     /// # Errors
     /// As [`start`](Self::start).
     pub async fn start_alone(&self, node: usize) -> Result<(), NodeError> {
-        self.start_above(node, Stamp::ZERO, 0).await
+        self.start_above(node, Stamp::ZERO, Search::NoSeeds).await
+    }
+
+    /// Starts a node that founds its own cluster if its seeds are silent. It joins theirs once they answer.
+    pub(crate) async fn start_impatient(&self, node: usize) -> Result<(), NodeError> {
+        self.start_above(node, Stamp::ZERO, Search::SeedsOrAlone).await
     }
 
     /// Starts a node that is well connected to its peers, and requires all its writes to be later than every
@@ -51,10 +65,10 @@ impl Cluster {
     /// # Errors
     /// As [`start`](Self::start).
     pub async fn start_hearing(&self, node: usize) -> Result<(), NodeError> {
-        self.start_above(node, self.highest_stamp(), SEEDS).await
+        self.start_above(node, self.highest_stamp(), Search::Seeds).await
     }
 
-    pub(super) async fn start_above(&self, node: usize, floor: Stamp, seeds: usize) -> Result<(), NodeError> {
+    async fn start_above(&self, node: usize, floor: Stamp, search: Search) -> Result<(), NodeError> {
         let shared = &self.shared;
         let (address, name) = (node_address(node), node_name(node));
         let (clock, starts) = {
@@ -74,11 +88,15 @@ impl Cluster {
             watch.above(floor).expiring(shared.early_ms_max.clone()).injecting(shared.injector.clone());
         let watch = Arc::new(watch.protecting(self.protection(node)).of_worker(self.is_worker(node)));
         let tracer = shared.tracer.get().map(|tracer| tracer.clone() as Arc<dyn Observer>);
+        // Beside a node with a limit, one without must really have none.
+        let is_any_limited = shared.memory.lock().iter().any(|limit| limit.bytes.is_some());
+        let container = (!is_any_limited && !self.has_memory_limits()).then_some(CONTAINER_BYTES);
         let environment = Environment {
             wall: Arc::new(clock),
             observer: if self.is_watched() { Some(watch.clone()) } else { tracer },
             seed: Some(shared.rng.lock().random()),
             binding: Some(socket.into_binding()),
+            memory: Arc::new(move || container),
         };
         let replicas = shared.world.ownership().replicas.map_or(Replicas::All, Replicas::Count);
         let mut builder = Node::builder()
@@ -117,9 +135,13 @@ impl Cluster {
         if memory.bytes.is_some() || memory.policy != EvictionPolicy::NoEviction {
             builder = builder.max_memory(memory.bytes.unwrap_or(0)).eviction(memory.policy);
         }
-        if let Some(most) = NonZeroUsize::new(self.len() / 2 + 1).filter(|_| seeds > 0 && self.len() > 1) {
-            builder = builder.bootstrap_expect(most);
-            for seed in 0..seeds.min(self.len()) {
+        if search != Search::NoSeeds && self.len() > 1 {
+            if search == Search::SeedsOrAlone {
+                builder = builder.bootstrap_expect(NonZeroUsize::MIN);
+            } else if self.len() > SEEDS {
+                builder = builder.bootstrap_expect(NonZeroUsize::MIN.saturating_add(self.len() / 2));
+            }
+            for seed in 0..SEEDS.min(self.len()) {
                 builder = builder.seed(node_address(seed).to_string());
             }
         }

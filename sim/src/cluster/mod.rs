@@ -67,6 +67,8 @@ pub(crate) const LEASE_LIMIT: Duration = Duration::from_secs(6);
 pub(crate) const CLOCK_RATE_ERROR: f64 = 0.01;
 /// Number of seed nodes that each node is configured with.
 pub(crate) const SEEDS: usize = 3;
+/// The memory of a simulated machine. No run reaches the default limit that follows from it.
+pub(crate) const CONTAINER_BYTES: u64 = 16 << 30;
 /// The minimum that a node allows, because simulated time also costs real time.
 pub(crate) const ACCEPT_LOSS_AFTER: Duration = Duration::from_secs(120);
 /// Maximum time for which a healthy cluster keeps a tombstone.

@@ -51,6 +51,7 @@ mod sweep;
 mod sync;
 mod typed_versions;
 mod unlinked_nodes;
+mod unreached_limit;
 mod worker_lineage;
 mod worker_scenarios;
 mod worker_strong_keys;

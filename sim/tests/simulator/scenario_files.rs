@@ -230,7 +230,7 @@ fn a_key_is_loaded_once_until_it_is_invalidated() {
 
 #[test]
 fn jobs_are_delivered_waiting_or_lost_and_slow_ones_repeat() {
-    let node = "duration = '8s'\n[[nodes]]\n[[workloads]]\ntype = 'queue'\nrate = 5\njob_time = '3s'\n";
+    let node = "duration = '11s'\n[[nodes]]\n[[workloads]]\ntype = 'queue'\nrate = 5\njob_time = '3s'\n";
     let crash = "[[faults]]\nkind = 'rollout'\nshutdown = 'crash'\nat = '4s'";
     let answers = file_passes(&format!(
         "{node}{crash}\n[expect]\nlost_jobs = '> 0'\nwaiting_jobs = '> 0'\nrepeated_jobs = 0"

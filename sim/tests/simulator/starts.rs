@@ -16,7 +16,7 @@ fn with_seeds(node: NodeBuilder, seeds: &[usize]) -> NodeBuilder {
 }
 
 /// Runs a script that starts the nodes itself.
-fn run_from_nothing<F: Future<Output = ()>>(
+fn run_from_nothing<F: Future<Output = ()> + 'static>(
     simulation: Simulation,
     script: impl FnOnce(Cluster) -> F + Send + 'static,
 ) {
@@ -65,7 +65,7 @@ fn new_node_does_not_serve_while_its_seeds_are_silent() {
 
 #[test]
 fn first_node_rejoins_without_seeds_however_long_it_was_away() {
-    for away_ms in [0, 4_300, 21_700, 200_900] {
+    for (away_ms, stops) in [(0, false), (4_300, true), (21_700, false), (200_900, false), (90_400, true)] {
         let simulation = Simulation::new(1).configure(|number, node| with_seeds(node, &[0][..number.min(1)]));
         run_from_nothing(simulation.nodes(3), move |cluster| async move {
             for node in 0..3 {
@@ -74,6 +74,9 @@ fn first_node_rejoins_without_seeds_however_long_it_was_away() {
             sleep(10 * SECOND).await;
             cluster.cache(0).unwrap().set("session", "open").await.unwrap();
             sleep(SECOND).await;
+            if stops {
+                cluster.stop(0).await.unwrap();
+            }
             cluster.crash(0);
             sleep(Duration::from_millis(away_ms)).await;
 
@@ -84,6 +87,26 @@ fn first_node_rejoins_without_seeds_however_long_it_was_away() {
             assert_eq!(cluster.cache(1).unwrap().get("session").await, Ok(None));
         });
     }
+}
+
+#[test]
+fn stopped_first_node_rejoins_although_it_is_no_seed_of_a_running_node() {
+    let seeds_of = |number: usize| [&[][..], &[0], &[1]][number];
+    let simulation = Simulation::new(1).configure(move |number, node| with_seeds(node, seeds_of(number)));
+    run_from_nothing(simulation.nodes(3), |cluster| async move {
+        for node in 0..3 {
+            cluster.start_alone(node).await.unwrap();
+        }
+        sleep(10 * SECOND).await;
+        cluster.cache(0).unwrap().set("session", "open").await.unwrap();
+        cluster.stop(1).await.unwrap();
+        cluster.stop(0).await.unwrap();
+        sleep(30 * SECOND).await;
+
+        cluster.start_alone(0).await.unwrap();
+
+        assert!(delete_at_once(&cluster, 0).await);
+    });
 }
 
 #[test]

@@ -42,7 +42,7 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 {{- if and .Values.tls.clientCertificates (not .Values.tls.enabled) }}
 {{- fail "tls.clientCertificates needs tls.enabled" }}
 {{- end }}
-{{- if and (hasSuffix "%" .Values.maxMemory) (not (dig "limits" "memory" "" .Values.resources)) }}
+{{- if and (regexMatch "^$|%$" .Values.maxMemory) (not (dig "limits" "memory" "" .Values.resources)) }}
 {{- fail "maxMemory would be a share of the whole machine: give resources.limits.memory, or a size such as 512mb" }}
 {{- end }}
 {{- end }}

@@ -122,8 +122,10 @@ spec:
             - name: RUMOUR_METRICS
               value: "{{ $any }}:7490"
             {{- end }}
+            {{- with .Values.maxMemory }}
             - name: RUMOUR_MAX_MEMORY
-              value: {{ .Values.maxMemory | quote }}
+              value: {{ . | quote }}
+            {{- end }}
             {{- if .Values.snapshots.enabled }}
             - name: RUMOUR_SNAPSHOTS
               value: /var/lib/rumour/snapshots

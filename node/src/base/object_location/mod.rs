@@ -55,26 +55,34 @@ pub(crate) struct ObjectLocation {
 impl ObjectLocation {
     /// Opens a location. Creates a missing folder, but does not contact a bucket yet.
     pub(crate) fn open(location: &str) -> Result<Self, String> {
+        Self::open_with_mode(location, 0o777)
+    }
+
+    /// Like [`open`](Self::open), with the Unix permissions for the folders that it creates.
+    pub(crate) fn open_with_mode(location: &str, mode: u32) -> Result<Self, String> {
         // Errors do not quote an unrecognized location, because it may contain a secret.
         match location.split_once("://") {
             None if location.is_empty() => Err(format!("the location is empty: {FORMS}")),
-            None => Self::in_folder(location.as_ref()),
+            None => Self::in_folder(location.as_ref(), mode),
             Some(("file", rest)) => {
                 let url =
                     Url::parse(location).ok().filter(|_| !rest.is_empty() && !rest.contains(['?', '#']));
                 let folder = url.and_then(|url| url.to_file_path().ok());
-                Self::in_folder(&folder.ok_or_else(|| format!("the URL names no local folder: {FORMS}"))?)
+                Self::in_folder(
+                    &folder.ok_or_else(|| format!("the URL names no local folder: {FORMS}"))?,
+                    mode,
+                )
             }
             Some(("s3", rest)) => Self::in_bucket(rest, aws_settings::environment()),
             Some(_) => Err(format!("this kind of location is unknown: {FORMS}")),
         }
     }
 
-    fn in_folder(folder: &std::path::Path) -> Result<Self, String> {
+    fn in_folder(folder: &std::path::Path, mode: u32) -> Result<Self, String> {
         let shown = folder.display().to_string();
         let unusable =
             |error| format!("cannot use {shown}: {error}; choose a folder that this user can access");
-        let folder = make_folder(folder).map_err(unusable)?;
+        let folder = make_folder(folder, mode).map_err(unusable)?;
         let store = LocalFileSystem::new_with_prefix(&folder).map_err(|error| unusable(error.into()))?;
         Ok(Self {
             store: Arc::new(store.with_fsync(true)),
@@ -185,10 +193,17 @@ fn can_be_file(name: &str) -> bool {
     !ends_as_drive && !is_staging(name) && name.split('/').all(|part| part.len() <= FILE_NAME_BYTES_MAX)
 }
 
-fn make_folder(folder: &std::path::Path) -> io::Result<PathBuf> {
+/// Creates a folder and its missing parents durably, with these Unix permissions.
+pub(crate) fn make_folder(
+    folder: &std::path::Path,
+    #[cfg_attr(not(unix), expect(unused_variables))] mode: u32,
+) -> io::Result<PathBuf> {
     let folder = std::path::absolute(folder)?;
     let missing = folder.ancestors().take_while(|path| !path.exists()).count();
-    fs::create_dir_all(&folder)?;
+    let mut builder = fs::DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, mode);
+    builder.recursive(true).create(&folder)?;
     // Sync the parents too, because a synced file is still lost if its directory is. Only Unix can sync a folder.
     if cfg!(unix) {
         for parent in folder.ancestors().skip(1).take(missing) {

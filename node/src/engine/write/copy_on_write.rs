@@ -1,5 +1,7 @@
 //! Runs long operations on copies of large collections, so that their shards are not locked meanwhile.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use rumour_crdt::{Entry, Kind};
 
@@ -44,6 +46,9 @@ impl Engine {
 
     /// Takes a snapshot of a key. This handle reads the snapshot until it is [dropped](Self::drop_snapshots).
     pub(crate) fn take_snapshot(&mut self, key: &[u8]) {
+        if self.snapshots.contains_key(key) {
+            return;
+        }
         let store = &self.inner.store;
         let now_ms = self.now_ms();
         // The lookup counts as a use of the key, which the copy does not.
@@ -51,18 +56,18 @@ impl Engine {
         let entry = found.and_then(|()| store.copy(key, now_ms, Bytes::copy_from_slice));
         // An empty set reads as an absent key.
         let entry = entry.unwrap_or_else(|| Entry::grounded(None, Kind::Set, store.floor(key)));
-        self.snapshots.push((Bytes::copy_from_slice(key), entry));
+        self.snapshots.insert(Bytes::copy_from_slice(key), entry);
     }
 
     /// Removes and returns the snapshots. Dropping a large one can be slow if it is the last reference to its
     /// contents.
-    pub(crate) fn drop_snapshots(&mut self) -> Vec<(Bytes, Entry)> {
+    pub(crate) fn drop_snapshots(&mut self) -> BTreeMap<Bytes, Entry> {
         std::mem::take(&mut self.snapshots)
     }
 
     #[cold]
     pub(in crate::engine) fn snapshot(&self, key: &[u8]) -> Option<&Entry> {
-        self.snapshots.iter().find(|(copied, _)| copied == key).map(|(_, entry)| entry)
+        self.snapshots.get(key)
     }
 
     /// Passes a snapshot to `look` instead of the key's current state.

@@ -5,17 +5,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use arc_swap::ArcSwap;
-use axum::extract::{Request, State};
+use axum::extract::{ConnectInfo, Request, State};
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
 use crate::base::counters::Counter;
-use crate::ports::common::SecretDigest;
+use crate::engine::Engine;
+use crate::ports::common::{DoorTls, SecretDigest};
 
-/// The tokens that the admin port accepts as `Authorization: Bearer TOKEN`. If there are none, no token is
-/// required. Clones share the tokens.
+/// The tokens that the admin port accepts as `Authorization: Bearer TOKEN`. If there are none, the port
+/// accepts one that it derives from the node's key. Clones share the tokens.
 #[derive(Debug, Clone, Default)]
 pub struct AdminTokens(Arc<ArcSwap<Vec<(SecretDigest, Right)>>>);
 
@@ -32,14 +33,12 @@ impl AdminTokens {
         !self.0.load().is_empty()
     }
 
-    fn permission_of(&self, authorization: Option<&str>, needs_token: bool) -> Right {
-        let given = authorization
-            .and_then(|text| text.split_once(' '))
-            .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-        let given = given.map(|(_, token)| SecretDigest::of(token.trim()));
-        let tokens = self.0.load();
-        let right = tokens.iter().filter(|(token, _)| Some(*token) == given).map(|(_, right)| *right).max();
-        right.unwrap_or(if tokens.is_empty() && !needs_token { Right::Change } else { Right::None })
+    fn right_of(&self, given: SecretDigest) -> Option<Right> {
+        self.0.load().iter().filter(|(token, _)| *token == given).map(|(_, right)| *right).max()
+    }
+
+    fn has_full_access(&self) -> bool {
+        self.0.load().iter().any(|(_, right)| *right == Right::Change)
     }
 }
 
@@ -47,6 +46,8 @@ impl AdminTokens {
 pub(super) enum Right {
     /// Access to the health checks and the page's static files only.
     None,
+    /// Also access to the metrics.
+    Monitor,
     Read,
     /// Full access, including the cached values in conflict reports.
     Change,
@@ -60,8 +61,49 @@ pub(super) struct Access {
     pub(super) is_on_loopback: bool,
     /// Whether an empty list of tokens refuses everyone, instead of no one.
     pub(super) needs_token: bool,
+    /// Absent for routes in a service's own router, where the service knows its clients.
+    pub(super) port: Option<PortRules>,
     pub(super) refused: Arc<Refusals>,
     pub(super) has_warned: AtomicBool,
+}
+
+/// What decides the rights of a client without a token, if no token is configured.
+#[derive(Debug)]
+pub(super) struct PortRules {
+    pub(super) engine: Engine,
+    pub(super) is_protected: bool,
+    pub(super) tls: Option<DoorTls>,
+}
+
+impl PortRules {
+    fn anonymous_right(&self, caller: Caller) -> Right {
+        if self.tls.as_ref().is_some_and(DoorTls::checks_clients) {
+            Right::Change
+        } else if self.is_protected && caller == Caller::Remote {
+            Right::Monitor
+        } else if self.engine.services().clients.needs_secret() {
+            Right::Read
+        } else {
+            Right::Change
+        }
+    }
+
+    fn is_derived(&self, given: SecretDigest) -> bool {
+        self.engine
+            .services()
+            .clients
+            .derived_tokens
+            .lock()
+            .iter()
+            .any(|token| SecretDigest::of(token) == given)
+    }
+}
+
+/// Where a connection comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Caller {
+    Loopback,
+    Remote,
 }
 
 /// Counters of the admin port's refusals, by reason.
@@ -80,24 +122,26 @@ pub(super) struct Grant {
     pub(super) right: Right,
     access: Arc<Access>,
     authorization: Option<HeaderValue>,
+    caller: Caller,
 }
 
 impl Grant {
     /// Returns whether the current tokens would give the request less access.
     pub(super) fn is_revoked(&self) -> bool {
         let authorization = self.authorization.as_ref().and_then(|value| value.to_str().ok());
-        self.access.tokens.permission_of(authorization, self.access.needs_token) < self.right
+        self.access.right_of(authorization, self.caller) < self.right
     }
 }
 
 /// Middleware that attaches the caller's [`Right`] and [`Grant`] to a request, or refuses the request.
 pub(super) async fn guard(State(access): State<Arc<Access>>, mut request: Request, next: Next) -> Response {
-    let checked = access.check(request.method(), request.uri().path(), request.headers());
+    let caller = request.extensions().get().map_or(Caller::Remote, |ConnectInfo::<Caller>(caller)| *caller);
+    let checked = access.check(request.method(), request.uri().path(), request.headers(), caller);
     match checked {
         Ok(right) => {
             let authorization = request.headers().get(header::AUTHORIZATION).cloned();
             request.extensions_mut().insert(right);
-            request.extensions_mut().insert(Grant { right, access, authorization });
+            request.extensions_mut().insert(Grant { right, access, authorization, caller });
             next.run(request).await
         }
         Err((code @ StatusCode::UNAUTHORIZED, why)) => {
@@ -108,11 +152,32 @@ pub(super) async fn guard(State(access): State<Arc<Access>>, mut request: Reques
 }
 
 impl Access {
+    fn right_of(&self, authorization: Option<&str>, caller: Caller) -> Right {
+        let given = authorization
+            .and_then(|text| text.split_once(' '))
+            .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
+            .map(|(_, token)| SecretDigest::of(token.trim()));
+        if let Some(right) = given.and_then(|given| self.tokens.right_of(given)) {
+            return right;
+        }
+        match &self.port {
+            Some(port)
+                if !self.tokens.has_full_access() && given.is_some_and(|given| port.is_derived(given)) =>
+            {
+                Right::Change
+            }
+            _ if self.needs_token || self.tokens.has_any() => Right::None,
+            Some(port) => port.anonymous_right(caller),
+            None => Right::Change,
+        }
+    }
+
     fn check(
         &self,
         method: &Method,
         path: &str,
         headers: &HeaderMap,
+        caller: Caller,
     ) -> Result<Right, (StatusCode, &'static str)> {
         let text = |name: HeaderName| headers.get(name).map(|value| value.to_str().unwrap_or_default());
         let refuse = |counter: &Counter, code, why| {
@@ -159,10 +224,24 @@ impl Access {
         let needed = match path {
             _ if changes || matches!(path, "/api/v1/conflicts" | "/api/v1/inspect") => Right::Change,
             _ if is_file || ["/healthz", "/readyz", "/favicon.ico"].contains(&path) => Right::None,
+            "/metrics" => Right::Monitor,
             _ => Right::Read,
         };
-        match self.tokens.permission_of(text(header::AUTHORIZATION), self.needs_token) {
+        match self.right_of(text(header::AUTHORIZATION), caller) {
             right if right >= needed => Ok(right),
+            Right::Monitor => refuse(
+                &self.refused.tokens,
+                StatusCode::UNAUTHORIZED,
+                "this node is in protected mode, so other machines need a token: run `rumour token` in the node's \
+                 folder, and pass its output with --token-file or `Authorization: Bearer`. --protected-mode false \
+                 opens the port to everyone\n",
+            ),
+            Right::Read if !self.tokens.has_any() => refuse(
+                &self.refused.tokens,
+                StatusCode::UNAUTHORIZED,
+                "a token is required, because the Redis port needs a secret: run `rumour token` in the node's folder, \
+                 and pass its output with --token-file or `Authorization: Bearer`\n",
+            ),
             Right::None => refuse(
                 &self.refused.tokens,
                 StatusCode::UNAUTHORIZED,
@@ -200,6 +279,34 @@ fn is_local(host: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::testing::engine_at;
+
+    #[test]
+    fn rights_without_configured_tokens_follow_the_caller_and_the_redis_port() {
+        use Caller::{Loopback, Remote};
+        for (is_protected, has_password, caller, right) in [
+            (true, false, Loopback, Right::Change),
+            (true, false, Remote, Right::Monitor),
+            (true, true, Loopback, Right::Read),
+            (true, true, Remote, Right::Monitor),
+            (false, false, Remote, Right::Change),
+            (false, true, Remote, Right::Read),
+        ] {
+            let engine = engine_at(1, 1_000_000).engine();
+            engine.services().clients.add_guard(move || has_password);
+            *engine.services().clients.derived_tokens.lock() = vec!["derived".to_owned()];
+            let access =
+                Access { port: Some(PortRules { engine, is_protected, tls: None }), ..Access::default() };
+            let rights =
+                || [None, Some("Bearer wrong"), Some("Bearer derived")].map(|it| access.right_of(it, caller));
+            assert_eq!(rights(), [right, right, Right::Change]);
+            let is_served = |path| access.check(&Method::GET, path, &HeaderMap::new(), caller).is_ok();
+            assert!(["/healthz", "/readyz", "/metrics"].into_iter().all(is_served));
+            assert_eq!(is_served("/api/v1/conflicts"), right == Right::Change);
+            access.tokens.set(&["chosen"], &[""; 0]);
+            assert_eq!(rights(), [Right::None; 3]);
+        }
+    }
 
     #[test]
     fn only_addresses_and_localhost_are_local() {

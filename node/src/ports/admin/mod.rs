@@ -1,8 +1,8 @@
 //! The admin port: health, metrics and status over HTTP, for operators and their tools.
 //!
 //! It can change the cluster's membership and restore snapshots. The only cached values that it exposes are
-//! those in conflict reports. Without [tokens](AdminDoor::asking_for) and [TLS](AdminDoor::encrypted), keep
-//! it on loopback or on a private network.
+//! those in conflict reports. Without [tokens](AdminDoor::asking_for), other machines get only the probes and
+//! the metrics. If the Redis port needs a secret, so do values and changes here.
 //!
 //! A service can instead mount the routes in its own router, with [`AdminRoutes`].
 
@@ -45,7 +45,7 @@ use crate::engine::Engine;
 use crate::ports::common::{self, Admission, ClientLimits, DoorTls};
 use crate::replica::error::ForgetError;
 pub use access::AdminTokens;
-use access::{Access, Refusals, Right};
+use access::{Access, Caller, PortRules, Refusals, Right};
 pub use leave::{LeaveDesk, LeaveProgress};
 use listener::{CONNECTIONS_LIMIT, Listener};
 pub use locks::LockReport;
@@ -79,6 +79,7 @@ pub struct AdminDoor {
     leaving: Option<LeaveDesk>,
     tls: Option<DoorTls>,
     access: Access,
+    is_protected: bool,
     is_for_monitoring: bool,
 }
 
@@ -98,7 +99,15 @@ impl AdminDoor {
         let local_addr = listener.local_addr().map_err(failed)?;
         let access =
             Access { is_on_loopback: local_addr.ip().to_canonical().is_loopback(), ..Access::default() };
-        Ok(Self { listener, local_addr, leaving: None, tls: None, access, is_for_monitoring: false })
+        Ok(Self {
+            listener,
+            local_addr,
+            leaving: None,
+            tls: None,
+            access,
+            is_protected: true,
+            is_for_monitoring: false,
+        })
     }
 
     /// Serves HTTPS only.
@@ -112,6 +121,13 @@ impl AdminDoor {
     pub fn asking_for(mut self, tokens: AdminTokens) -> Self {
         self.access.tokens = tokens;
         self
+    }
+
+    /// Turns protected mode on or off. It is on by default: without tokens or client certificates, other machines get
+    /// only `/healthz`, `/readyz` and `/metrics`.
+    #[must_use]
+    pub fn protected_mode(self, is_protected: bool) -> Self {
+        Self { is_protected, ..self }
     }
 
     /// Accepts only requests whose `Host` is one of these names, an IP address or `localhost`.
@@ -149,7 +165,8 @@ impl AdminDoor {
     }
 
     async fn serve(self, engine: Engine, stop: CancellationToken) {
-        let Self { listener: tcp, local_addr, leaving, tls, access, is_for_monitoring } = self;
+        let Self { listener: tcp, local_addr, leaving, tls, mut access, is_protected, is_for_monitoring } =
+            self;
         // Monitoring needs few connections, and the remaining file descriptors are for Redis clients.
         let admission = Admission::new(ClientLimits::new(if is_for_monitoring {
             CONNECTIONS_LIMIT / 4
@@ -168,18 +185,20 @@ impl AdminDoor {
         } else {
             tracing::info!(addr = %local_addr, "serving the admin port");
             let tokens = access.tokens.clone();
+            access.port = Some(PortRules { engine: engine.clone(), is_protected, tls: tls.clone() });
             let history = Arc::default();
             engine.extend_status(common::status_reporter(
                 "admin",
                 local_addr,
                 Arc::clone(&admission),
                 tls.clone(),
-                move || tokens.has_any(),
+                move || is_protected || tokens.has_any(),
             ));
             count_refusals(&engine, Arc::clone(&refused));
             sampling.spawn(overview::sample_loop(engine.clone(), Arc::clone(&history)));
             routes(engine, leaving, history).layer(from_fn_with_state(Arc::new(access), access::guard))
         };
+        let routes = routes.into_make_service_with_connect_info::<Caller>();
         let serving =
             axum::serve(Listener { tcp, tls, admission, refused, handshakes: JoinSet::new() }, routes)
                 .with_graceful_shutdown(stop.clone().cancelled_owned());

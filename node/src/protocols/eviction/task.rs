@@ -56,6 +56,7 @@ impl EvictionService {
             self.request_hints(&peers, &mut asked_for_hints);
             self.send_hints(&peers);
             if !store.has_evicted_keys() {
+                store.review_deferred_debts();
                 continue;
             }
             // Bookkeeping can grow without a write, for example when tombstones are queued.

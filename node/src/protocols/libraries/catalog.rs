@@ -10,12 +10,13 @@ use rumour_crdt::Stamp;
 use serde::{Deserialize, Serialize};
 
 /// The size of all libraries above which no more are loaded. Concurrent loads can exceed it.
-const BYTES_LIMIT: usize = 4 * 1024 * 1024;
+pub(super) const BYTES_LIMIT: usize = 4 * 1024 * 1024;
 /// The size that a library or a function counts for besides its texts. It also bounds their number.
 const OVERHEAD_BYTES: usize = 256;
-const NAME_BYTES_LIMIT: usize = 256;
-/// The number of deletes that are remembered. A node that is away for more can bring a library back.
-const DELETES_LIMIT: usize = 1024;
+pub(super) const NAME_BYTES_LIMIT: usize = 256;
+
+/// The latest change of a name. `None` is a delete.
+pub(super) type Record = (Stamp, Option<Library>);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Library {
@@ -63,9 +64,8 @@ pub(crate) enum Refusal {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Catalog {
     /// The stamp of the latest flush, which deletes every earlier library.
-    flushed: Option<Stamp>,
-    /// The latest change of each name. `None` is a delete.
-    records: BTreeMap<String, (Stamp, Option<Library>)>,
+    pub(super) flushed: Option<Stamp>,
+    pub(super) records: BTreeMap<String, Record>,
 }
 
 /// The stamps of a catalog, from which another node finds what it lacks.
@@ -84,7 +84,7 @@ impl Function {
 }
 
 impl Library {
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         let of_function = |function: &Function| {
             OVERHEAD_BYTES + function.name.len() + function.description.as_ref().map_or(0, Bytes::len)
         };
@@ -128,52 +128,6 @@ impl Catalog {
         self.stamps().max().max(self.flushed)
     }
 
-    /// Adds all of the libraries, or none. `mint` returns a new stamp that is later than its argument.
-    pub(crate) fn add(
-        &mut self,
-        libraries: Vec<Library>,
-        policy: Policy,
-        mut mint: impl FnMut(Option<Stamp>) -> Stamp,
-    ) -> Result<(), Refusal> {
-        let before = self.latest();
-        let mut next = self.clone();
-        if policy == Policy::Flush {
-            next = Self { flushed: Some(mint(before)), records: BTreeMap::new() };
-        }
-        let grows = !libraries.is_empty();
-        for library in libraries {
-            if library.name.len() > NAME_BYTES_LIMIT {
-                return Err(Refusal::NameTooLong);
-            }
-            if policy != Policy::Replace && next.has(&library.name) {
-                return Err(Refusal::LibraryExists(library.name));
-            }
-            next.records.insert(library.name.clone(), (mint(before), Some(library)));
-        }
-        // Earlier libraries may clash with each other after concurrent loads, which is not this change's fault.
-        let (added, earlier): (Vec<_>, Vec<_>) =
-            next.libraries().partition(|(stamp, _)| Some(*stamp) > before);
-        let kept = earlier.iter().flat_map(|(_, library)| &library.functions);
-        let mut names = BTreeSet::from_iter(kept.map(|function| function.name.to_ascii_lowercase()));
-        for function in added.iter().flat_map(|(_, library)| &library.functions) {
-            if !names.insert(function.name.to_ascii_lowercase()) {
-                return Err(Refusal::FunctionExists(function.name.clone()));
-            }
-        }
-        if grows && next.libraries().map(|(_, library)| library.bytes()).sum::<usize>() > BYTES_LIMIT {
-            return Err(Refusal::Full);
-        }
-        *self = next;
-        Ok(())
-    }
-
-    #[cfg(feature = "scripts")]
-    pub(crate) fn delete(&mut self, name: &str, mint: impl FnOnce(Option<Stamp>) -> Stamp) {
-        let stamp = mint(self.latest());
-        self.records.insert(name.to_owned(), (stamp, None));
-        self.forget_old_deletes();
-    }
-
     /// Returns the latest change of each name: the source that was loaded, or `None` for a delete.
     pub(super) fn changes(&self) -> impl Iterator<Item = (&str, Option<&Bytes>)> {
         self.records.iter().map(|(name, (_, library))| (name.as_str(), library.as_ref().map(|it| &it.source)))
@@ -185,23 +139,28 @@ impl Catalog {
     }
 
     pub(crate) fn has(&self, name: &str) -> bool {
-        self.records.get(name).is_some_and(|(_, library)| library.is_some())
+        self.library(name).is_some()
     }
 
-    /// Merges another catalog or a part of one. Returns whether anything was new.
-    pub(crate) fn merge(&mut self, other: Self) -> bool {
-        let mut is_new = other.flushed > self.flushed;
+    pub(super) fn library(&self, name: &str) -> Option<&Library> {
+        self.records.get(name)?.1.as_ref()
+    }
+
+    /// Returns whether a change with this stamp wins over all that the catalog has.
+    pub(super) fn is_new(&self, name: &str, stamp: Stamp) -> bool {
+        Some(stamp) > self.flushed.max(self.records.get(name).map(|(stamp, _)| *stamp))
+    }
+
+    /// Merges another catalog or a part of one.
+    pub(crate) fn merge(&mut self, other: Self) {
         let flushed = self.flushed.max(other.flushed);
         self.flushed = flushed;
         self.records.retain(|_, (stamp, _)| Some(*stamp) > flushed);
         for (name, record) in other.records {
-            if Some(record.0) > flushed.max(self.records.get(&name).map(|(stamp, _)| *stamp)) {
+            if self.is_new(&name, record.0) {
                 self.records.insert(name, record);
-                is_new = true;
             }
         }
-        self.forget_old_deletes();
-        is_new
     }
 
     pub(super) fn undo(&mut self, is_undone: &dyn Fn(Stamp) -> bool) {
@@ -230,78 +189,5 @@ impl Catalog {
             }
         }
         news
-    }
-
-    fn forget_old_deletes(&mut self) {
-        let deletes = self.records.values().filter(|(_, library)| library.is_none());
-        let mut stamps = Vec::from_iter(deletes.map(|(stamp, _)| *stamp));
-        stamps.sort_unstable();
-        let newest_forgotten = stamps.iter().rev().nth(DELETES_LIMIT).copied();
-        self.records.retain(|_, (stamp, library)| library.is_some() || Some(*stamp) > newest_forgotten);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::engine::testing::engine_at;
-
-    fn library(name: &str, function: &str) -> Library {
-        let functions = vec![Function { name: function.to_owned(), description: None, flags: 0 }];
-        Library { name: name.to_owned(), source: Bytes::new(), functions }
-    }
-
-    fn names(catalog: &Catalog) -> Vec<&str> {
-        catalog.libraries().map(|(_, library)| &library.name[..]).collect()
-    }
-
-    #[test]
-    fn refused_change_leaves_the_catalog_as_it_was() {
-        let (replica, mut catalog) = (engine_at(1, 1_000_000), Catalog::default());
-        let mint = |above| replica.clock.mint(above);
-        catalog.add(vec![library("a", "f")], Policy::Append, mint).unwrap();
-        let large = Library { source: vec![b' '; BYTES_LIMIT].into(), ..library("c", "h") };
-        for (last, policy, refusal) in [
-            (library("a", "h"), Policy::Append, Refusal::LibraryExists("a".to_owned())),
-            (library("c", "F"), Policy::Replace, Refusal::FunctionExists("F".to_owned())),
-            (library("c", "g"), Policy::Flush, Refusal::FunctionExists("g".to_owned())),
-            (library(&"c".repeat(257), "h"), Policy::Flush, Refusal::NameTooLong),
-            (large, Policy::Flush, Refusal::Full),
-        ] {
-            let before = catalog.clone();
-            assert_eq!(catalog.add(vec![library("b", "g"), last], policy, mint), Err(refusal));
-            assert_eq!(catalog, before);
-        }
-        assert_eq!(catalog.add(vec![library("a", "f")], Policy::Replace, mint), Ok(()));
-    }
-
-    #[test]
-    fn only_the_later_of_two_clashing_libraries_is_loadable() {
-        let (replica, mut left, mut right) =
-            (engine_at(1, 1_000_000), Catalog::default(), Catalog::default());
-        let mint = |above| replica.clock.mint(above);
-        left.add(vec![library("earlier", "f"), library("other", "g")], Policy::Append, mint).unwrap();
-        right.add(vec![library("later", "F")], Policy::Append, mint).unwrap();
-        left.merge(right);
-        assert_eq!(left.loadable(), [library("later", "F"), library("other", "g")]);
-    }
-
-    #[test]
-    fn loads_deletes_and_flushes_of_two_sides_merge() {
-        let (replica, mut left) = (engine_at(1, 1_000_000), Catalog::default());
-        let mint = |above| replica.clock.mint(above);
-        left.add(vec![library("deleted", "d"), library("kept", "k")], Policy::Append, mint).unwrap();
-        let mut right = left.clone();
-        left.delete("deleted", mint);
-        right.add(vec![library("new", "n")], Policy::Append, mint).unwrap();
-        let outdated = right.clone();
-        assert!(left.merge(right.news_for(&left.summary())) && right.merge(left.news_for(&right.summary())));
-        assert_eq!((names(&left), &left), (vec!["kept", "new"], &right));
-        assert!(left.news_for(&right.summary()).is_empty());
-
-        left.add(Vec::new(), Policy::Flush, mint).unwrap();
-        right.add(vec![library("later", "l")], Policy::Append, mint).unwrap();
-        assert!(!left.merge(outdated) && right.merge(left));
-        assert_eq!(names(&right), ["later"]);
     }
 }

@@ -25,6 +25,13 @@ impl OwnChanges {
         self.0.insert(name.to_owned(), source.cloned());
     }
 
+    /// Forgets the change of one library if a different one has replaced it.
+    pub(super) fn review(&mut self, catalog: &Catalog, name: &str) {
+        if self.0.get(name).is_some_and(|source| !catalog.is_latest(name, source.as_ref())) {
+            self.0.remove(name);
+        }
+    }
+
     /// Forgets the changes that different ones have replaced.
     pub(super) fn retain_latest(&mut self, catalog: &Catalog) {
         self.0.retain(|name, source| catalog.is_latest(name, source.as_ref()));

@@ -8,6 +8,7 @@
 mod calls;
 mod catalog;
 mod echoes;
+mod loaded;
 mod stored;
 
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use crate::protocols::peers::{Jobs, PeerError, Peers, Rpc, Serve, VERSION_6, una
 use crate::replica::error::CacheError;
 pub(crate) use catalog::{Catalog, Library, Policy};
 use catalog::{Refusal, Summary};
+use loaded::Loaded;
 #[cfg(feature = "scripts")]
 pub(crate) use {calls::Callee, catalog::Function};
 
@@ -44,6 +46,16 @@ impl Rpc for LibraryExchange {
     type Reply = Self;
 }
 
+/// One change. Unlike a comparison, it does not list the other libraries.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct LibraryChange(Catalog);
+
+impl Rpc for LibraryChange {
+    const KIND: u8 = 103;
+    const SINCE: u16 = VERSION_6 + 1;
+    type Reply = ();
+}
+
 /// The reason why functions cannot be used or changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LibraryError {
@@ -55,20 +67,35 @@ pub(crate) enum LibraryError {
 
 #[derive(Default)]
 struct State {
-    catalog: Catalog,
+    loaded: Loaded,
     own: echoes::OwnChanges,
-    #[cfg(feature = "scripts")]
-    callees: calls::Callees,
 }
 
 impl State {
-    /// Updates what depends on the catalog.
-    fn index(&mut self) {
-        self.own.retain_latest(&self.catalog);
-        #[cfg(feature = "scripts")]
-        {
-            self.callees = calls::index(&self.catalog);
+    fn catalog(&self) -> &Catalog {
+        self.loaded.catalog()
+    }
+
+    /// Returns whether anything was new.
+    fn merge(&mut self, news: Catalog) -> bool {
+        let is_flush = news.flushed > self.catalog().flushed;
+        let names = Vec::from_iter(news.records.keys().cloned());
+        let is_new = self.loaded.merge(news);
+        if is_flush {
+            self.own.retain_latest(self.loaded.catalog());
         }
+        for name in &names {
+            self.own.review(self.loaded.catalog(), name);
+        }
+        is_new
+    }
+
+    /// Merges changes of which no [echo](echoes) will arrive here.
+    fn merge_own(&mut self, news: Catalog) {
+        for (name, source) in news.changes() {
+            self.own.record(name, source);
+        }
+        self.merge(news);
     }
 }
 
@@ -86,44 +113,57 @@ impl LibraryService {
 
     /// Returns the number of libraries, and of the functions in them.
     pub(crate) fn count(&self) -> (usize, usize) {
-        let catalog = &self.state.read().catalog;
+        let state = self.state.read();
+        let catalog = state.catalog();
         (catalog.libraries().count(), catalog.libraries().map(|(_, library)| library.functions.len()).sum())
     }
 
     pub(crate) fn stamps(&self) -> Vec<Stamp> {
-        self.state.read().catalog.stamps().collect()
+        self.state.read().catalog().stamps().collect()
     }
 
     /// Adds libraries on this node. The caller must [`spread`](Self::spread) the change.
-    pub(crate) fn add(&self, libraries: Vec<Library>, policy: Policy) -> Result<(), LibraryError> {
+    pub(crate) fn add(&self, libraries: Vec<Library>, policy: Policy) -> Result<Catalog, LibraryError> {
         self.change(move |state| {
             #[cfg(feature = "scripts")]
             let policy = state.policy_for(&libraries, policy);
-            state.catalog.add(libraries.clone(), policy, |above| self.peers.replica.clock.mint(above))?;
-            for library in libraries {
-                state.own.record(&library.name, Some(&library.source));
-            }
-            Ok(())
+            state.loaded.addition(libraries, policy, |above| self.peers.replica.clock.mint(above))
         })
     }
 
     /// Forgets the changes whose stamp `is_undone`. The next comparison brings the members' versions of those libraries.
     pub(crate) fn undo(&self, is_undone: &dyn Fn(Stamp) -> bool) {
-        let mut state = self.state.write();
-        state.catalog.undo(is_undone);
-        state.index();
+        let State { loaded, own } = &mut *self.state.write();
+        loaded.rebuild(|catalog| catalog.undo(is_undone));
+        own.retain_latest(loaded.catalog());
     }
 
-    fn change(&self, change: impl FnOnce(&mut State) -> Result<(), Refusal>) -> Result<(), LibraryError> {
+    fn change(
+        &self,
+        change: impl FnOnce(&State) -> Result<Catalog, Refusal>,
+    ) -> Result<Catalog, LibraryError> {
         self.peers.replica.clock.check()?;
         let mut state = self.state.write();
-        change(&mut state)?;
-        state.index();
-        Ok(())
+        let news = change(&state)?;
+        state.merge_own(news.clone());
+        Ok(news)
     }
 
-    /// Compares the libraries with those of all connected members. A member that does not answer gets them later.
-    pub(crate) async fn spread(&self) {
+    /// Sends a change to all connected members. A member that does not answer gets it later.
+    pub(crate) async fn spread(&self, change: Catalog) {
+        let peers = self.peers.met();
+        if self.peers.misses_members() || !peers.iter().all(LibraryChange::is_supported_by) {
+            return self.compare_with_all().await;
+        }
+        let change = LibraryChange(change);
+        join_all(
+            peers.iter().map(|peer| self.peers.unless_silent(peer, change.transfer(peer, REPLY_TIMEOUT))),
+        )
+        .await;
+    }
+
+    /// Compares the libraries with those of all connected members.
+    pub(crate) async fn compare_with_all(&self) {
         let peers = self.peers.met();
         let misses_members = self.peers.misses_members();
         join_all(peers.iter().map(|peer| self.peers.unless_silent(peer, self.compare(peer, misses_members))))
@@ -132,7 +172,7 @@ impl LibraryService {
 
     /// Starts a comparison with a peer, unless this node is an owner with nothing to offer.
     pub(crate) fn offer(self: &Arc<Self>, peer: &Peer) {
-        let has_any = !self.state.read().catalog.is_empty();
+        let has_any = !self.state.read().catalog().is_empty();
         // Periodic offers go only to owners, so a lite node must ask for a change that it has missed.
         if (has_any || self.peers.replica.is_lite()) && self.peers.is_met(peer.node()) {
             let service = self.clone();
@@ -145,7 +185,7 @@ impl LibraryService {
     async fn compare(&self, peer: &Peer, is_passed_on: bool) {
         let mut news = Catalog::default();
         for _ in 0..ROUNDS_LIMIT {
-            let has = self.state.read().catalog.summary();
+            let has = self.state.read().catalog().summary();
             let request = LibraryExchange { has, news, is_passed_on };
             let reply = request.transfer(peer, REPLY_TIMEOUT).await;
             let (has_learned, theirs) =
@@ -156,7 +196,7 @@ impl LibraryService {
                         return;
                     }
                 };
-            news = self.state.read().catalog.news_for(&theirs);
+            news = self.state.read().catalog().news_for(&theirs);
             if news.is_empty() && !has_learned {
                 return;
             }
@@ -168,12 +208,13 @@ impl LibraryService {
     fn accept(&self, news: Catalog) -> Result<bool, PeerError> {
         let Some(latest) = news.latest() else { return Ok(false) };
         self.peers.advance_clock_past(latest.time)?;
-        let mut state = self.state.write();
-        let is_new = state.catalog.merge(news);
-        if is_new {
-            state.index();
-        }
-        Ok(is_new)
+        Ok(self.state.write().merge(news))
+    }
+}
+
+impl Serve<LibraryChange> for LibraryService {
+    async fn serve(self: &Arc<Self>, _: &PeerInfo, change: LibraryChange) -> Result<(), RequestRefused> {
+        self.accept(change.0).map(drop).map_err(unavailable)
     }
 }
 
@@ -189,7 +230,8 @@ impl Serve<LibraryExchange> for LibraryService {
             join_all(others.iter().map(|peer| self.peers.unless_silent(peer, self.compare(peer, false))))
                 .await;
         }
-        let catalog = &self.state.read().catalog;
+        let state = self.state.read();
+        let catalog = state.catalog();
         Ok(LibraryExchange { has: catalog.summary(), news: catalog.news_for(&has), is_passed_on: false })
     }
 }

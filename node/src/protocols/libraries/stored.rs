@@ -34,7 +34,8 @@ impl Catalog {
 impl LibraryService {
     /// Returns the entry for a snapshot, or `None` if there never was a library.
     pub(crate) fn entry(&self) -> Result<Option<(Bytes, Entry)>, CodecError> {
-        let catalog = &self.state.read().catalog;
+        let state = self.state.read();
+        let catalog = state.catalog();
         let Some(stamp) = catalog.latest() else { return Ok(None) };
         let value = [&[MARK][..], &codec::encode(catalog)?[..]].concat();
         Ok(Some((key(), Entry::value(value.into(), None, stamp, None))))
@@ -42,21 +43,15 @@ impl LibraryService {
 
     /// Merges the libraries of the snapshot from which the cluster starts. No client is still sending those changes.
     pub(crate) fn start_with(&self, saved: Catalog) {
-        let mut state = self.state.write();
-        for (name, source) in saved.changes() {
-            state.own.record(name, source);
-        }
-        state.catalog.merge(saved);
-        state.index();
+        self.state.write().merge_own(saved);
     }
 
     /// Loads the libraries of a snapshot into a running cluster. Existing ones stay unless `overwrites` is set.
     pub(crate) async fn restore(&self, saved: &Catalog, overwrites: bool) -> Result<(), LibraryError> {
         let mut libraries = saved.loadable();
-        libraries.retain(|library| overwrites || !self.state.read().catalog.has(&library.name));
+        libraries.retain(|library| overwrites || !self.state.read().catalog().has(&library.name));
         if !libraries.is_empty() {
-            self.add(libraries, Policy::Replace)?;
-            self.spread().await;
+            self.spread(self.add(libraries, Policy::Replace)?).await;
         }
         Ok(())
     }

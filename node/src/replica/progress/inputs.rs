@@ -153,6 +153,8 @@ impl Progress {
 
     /// Records that all owners have every write up to `floor`.
     pub(crate) fn raise_floor(&self, floor: Hlc) {
-        self.owners.lock().confirmations.raise_floor(floor);
+        let mut owners = self.owners.lock();
+        owners.confirmations.raise_floor(floor);
+        owners.debts.forget_deferred(floor);
     }
 }

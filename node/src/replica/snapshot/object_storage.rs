@@ -16,7 +16,10 @@ use object_store::{Error, ObjectStoreExt, PutMode};
 use tokio::fs;
 
 use super::{SnapshotId, SnapshotStorage};
-use crate::base::object_location::{ObjectLocation, io_kind, is_staging};
+use crate::base::object_location::{ObjectLocation, io_kind, is_staging, make_folder};
+
+/// Snapshots contain all values, so only the node's user may read them.
+const FOLDER_MODE: u32 = 0o700;
 
 pub(super) struct ObjectStorage {
     location: ObjectLocation,
@@ -25,7 +28,7 @@ pub(super) struct ObjectStorage {
 impl ObjectStorage {
     /// Opens a folder path, `file:///folder` or `s3://bucket/prefix`. A missing folder is created.
     pub(super) fn open(location: &str) -> Result<Self, String> {
-        ObjectLocation::open(location).map(|location| Self { location })
+        ObjectLocation::open_with_mode(location, FOLDER_MODE).map(|location| Self { location })
     }
 
     fn path(&self, name: &str) -> io::Result<Path> {
@@ -66,8 +69,23 @@ impl ObjectStorage {
 #[async_trait]
 impl SnapshotStorage for ObjectStorage {
     async fn create(&self, name: &str, bytes: Bytes) -> io::Result<()> {
-        let put = self.location.store.put_opts(&self.path(name)?, bytes.into(), PutMode::Create.into()).await;
-        put.map(drop).map_err(|error| self.failure(&error))
+        let path = self.path(name)?;
+        let file = self.location.folder.as_ref().map(|root| root.join(name));
+        // The store offers no permissions, so a private folder hides the file until its own are set.
+        if let Some(folder) = file.as_ref().and_then(|file| file.parent()).map(std::path::Path::to_owned) {
+            let make =
+                move || make_folder(&folder, FOLDER_MODE).map_err(|error| cannot("create", &folder, &error));
+            #[expect(clippy::disallowed_methods, reason = "no simulation uses a real folder")]
+            tokio::task::spawn_blocking(make).await??;
+        }
+        let put = self.location.store.put_opts(&path, bytes.into(), PutMode::Create.into()).await;
+        put.map_err(|error| self.failure(&error))?;
+        #[cfg(unix)]
+        if let Some(file) = file {
+            // Some network file systems have no permissions for single files.
+            _ = fs::set_permissions(file, std::os::unix::fs::PermissionsExt::from_mode(0o600)).await;
+        }
+        Ok(())
     }
 
     async fn read(&self, name: &str, range: Option<Range<u64>>) -> io::Result<Bytes> {
@@ -235,6 +253,21 @@ mod tests {
         let bucket = std::env::var("RUMOUR_TEST_S3").unwrap();
         let location = format!("{bucket}/snapshots-{}", std::process::id());
         keeps_the_contract(&ObjectStorage::open(&location).unwrap()).await;
+    }
+
+    #[tokio::test]
+    #[cfg(unix)]
+    async fn only_the_owner_can_read_files_and_new_folders() {
+        use std::os::unix::fs::PermissionsExt;
+        let parent = tempfile::tempdir().unwrap();
+        let root = parent.path().join("snapshots");
+        ObjectStorage::open(root.to_str().unwrap())
+            .unwrap()
+            .create(&format!("{ONE}/a"), "x".into())
+            .await
+            .unwrap();
+        let mode = |name: &str| fs::metadata(root.join(name)).unwrap().permissions().mode() & 0o777;
+        assert_eq!(["", ONE, &format!("{ONE}/a")].map(mode), [0o700, 0o700, 0o600]);
     }
 
     #[tokio::test]

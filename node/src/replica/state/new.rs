@@ -15,6 +15,7 @@ use super::{Near, Phase, Replica, StatusSource, Units};
 use crate::base::counters::Counters;
 use crate::base::env::{Observer, WallClock};
 use crate::base::lock_order::Mutex;
+use crate::base::memory_plan::MemoryPlan;
 use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::base::traces::Tracer;
@@ -41,6 +42,7 @@ pub(crate) struct ReplicaSettings<'a> {
     pub(crate) strong: StrongPrefixes,
     pub(crate) limits: WriteLimits,
     pub(crate) memory: MemoryLimit,
+    pub(crate) memory_plan: MemoryPlan,
     pub(crate) near_bytes: u64,
     pub(crate) route: Route,
     pub(crate) partition: Partition,
@@ -111,8 +113,21 @@ impl Replica {
             confirms: AtomicBool::new(false),
             consistency_patience: tuning.consistency_patience,
             handed: HandedKeys::default(),
+            memory_plan: Mutex::default(),
         });
+        replica.set_memory_plan(settings.memory_plan);
         replica.install_store_callbacks();
         replica
+    }
+
+    pub(crate) fn memory_plan(&self) -> MemoryPlan {
+        *self.memory_plan.lock()
+    }
+
+    /// Adopts a plan, apart from its limit for entries.
+    pub(crate) fn set_memory_plan(&self, plan: MemoryPlan) {
+        *self.memory_plan.lock() = plan;
+        self.store.set_command_bytes(plan.command);
+        self.fanout.limit_bytes(plan.queues);
     }
 }

@@ -14,6 +14,7 @@ use super::loading::Loading;
 use super::{ChangeCause, Departing, Filling, Near, Phase, StatusSource, Units};
 use crate::base::counters::Counters;
 use crate::base::lock_order::{Mutex, rank};
+use crate::base::memory_plan::MemoryPlan;
 use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::base::traces::Tracer;
@@ -91,6 +92,7 @@ pub(crate) struct Replica {
     /// The times up to which this node has received the peers' state of keys that sync handed over to
     /// replication.
     pub(crate) handed: HandedKeys,
+    pub(super) memory_plan: Mutex<MemoryPlan>,
 }
 
 fn is_delete(entry: &Entry) -> bool {

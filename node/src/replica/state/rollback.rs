@@ -187,6 +187,7 @@ impl Replica {
             partition: _,
             attached: _,
             consistency_patience: _,
+            memory_plan: _,
         } = self;
         fanout.roll_back(&|key| store.slots.is_foreign(key));
         loading.invalidate_all();

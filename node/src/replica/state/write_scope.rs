@@ -21,8 +21,6 @@ use crate::replica::outbox::{
 
 /// The size at which the records of a batch are appended before it ends.
 const BATCH_BYTES_LIMIT: usize = 32 * 1024;
-/// The size at which a unit is split. It would not fit into a log anyway.
-const UNIT_BYTES_LIMIT: usize = 64 * 1024 * 1024;
 /// The maximum size of a changed key that is encoded once for all peers, outside a unit.
 const CAPTURED_BYTES_LIMIT: usize = 1024;
 /// A record of this size takes about as many bytes as the command that it stems from.
@@ -212,7 +210,7 @@ impl Replica {
             let bytes_limit = match scope.buffering {
                 Buffering::Off => 0,
                 Buffering::Batch => BATCH_BYTES_LIMIT,
-                Buffering::Unit => UNIT_BYTES_LIMIT,
+                Buffering::Unit => self.store.command_bytes(),
             };
             if scope.buffer.bytes() > bytes_limit {
                 self.append(scope);

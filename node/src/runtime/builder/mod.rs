@@ -10,6 +10,7 @@ use rumour_transport::{ClusterKey, Congestion, NetworkOptions};
 
 use crate::base::env::Environment;
 use crate::base::keyspace_events::KeyspaceEvents;
+use crate::base::memory_plan::MaxMemory;
 use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::base::traces::SpanSink;
@@ -73,7 +74,7 @@ pub struct NodeBuilder {
     owns_nothing: bool,
     zone: String,
     tuning: Tuning,
-    max_memory: Option<u64>,
+    max_memory: MaxMemory,
     near_bytes: Option<u64>,
     sizes: SizeLimits,
     eviction: Option<EvictionPolicy>,
@@ -296,11 +297,17 @@ impl NodeBuilder {
         self
     }
 
-    /// Sets the memory limit for data, in bytes. The default, 0, means no limit. The limit includes the
-    /// metadata of deleted and evicted keys. It excludes buffers, connections and queues, so allow for a
-    /// third more.
-    pub fn max_memory(mut self, bytes: u64) -> Self {
-        self.max_memory = (bytes > 0).then_some(bytes);
+    /// Sets the memory limit for data, in bytes. Zero means no limit. The default is a quarter of the container or
+    /// machine. The limit includes the metadata of deleted and evicted keys. It excludes buffers, connections and
+    /// queues, so allow for a third more.
+    pub fn max_memory(self, bytes: u64) -> Self {
+        self.limit_memory(MaxMemory::Bytes(bytes))
+    }
+
+    /// Like [`max_memory`](Self::max_memory), for the settings of a server.
+    #[doc(hidden)]
+    pub fn limit_memory(mut self, max: MaxMemory) -> Self {
+        self.max_memory = max;
         self
     }
 
@@ -336,7 +343,7 @@ impl NodeBuilder {
     }
 
     /// Enables the disk tier, which keeps evicted keys readable on a local disk until the node stops.
-    /// Requires [`max_memory`](Self::max_memory); each key on disk uses about 40 bytes of that limit.
+    /// Each key on disk uses about 40 bytes of [`max_memory`](Self::max_memory).
     pub fn disk(mut self, settings: DiskSettings) -> Self {
         self.disk = Some(settings);
         self

@@ -9,6 +9,7 @@ use rumour_transport::{ClusterKey, ClusterName, NodeId};
 
 use super::NodeBuilder;
 use crate::base::env::Environment;
+use crate::base::memory_plan::{MaxMemory, MemorySettings};
 use crate::base::partition::Partition;
 use crate::base::secrets;
 use crate::cluster::configuration::{Declared, LockSettings};
@@ -102,12 +103,15 @@ impl NodeBuilder {
             max_nodes: self.max_nodes.map(NonZeroUsize::get),
             is_key_new: matches!(&credentials, Credentials::ClusterKey(key) if key.claim_first_use()),
         };
-        let default =
-            if self.max_memory.is_some() { EvictionPolicy::AllKeysLfu } else { EvictionPolicy::NoEviction };
-        let memory = MemoryLimit { bytes: self.max_memory, policy: self.eviction.unwrap_or(default) };
+        let near_bytes = self.near_bytes.unwrap_or(if self.owns_nothing { LITE_NEAR_BYTES } else { 0 });
+        let value_bytes = checked_size("max_value_size", self.sizes.value_bytes, VALUE_BYTES_MAX)?;
+        let memory_settings =
+            MemorySettings { max: self.max_memory, near_bytes, value_bytes: value_bytes as u64 };
+        let memory_plan = memory_settings.plan((self.environment.memory)());
+        let memory = memory_limit(self.max_memory, memory_plan.entries, self.eviction)?;
         if self.disk.is_some() && (memory.bytes.is_none() || memory.policy == EvictionPolicy::NoEviction) {
-            let text = "the disk tier stores keys evicted from memory: set --max-memory, and a policy other \
-                than noeviction";
+            let text = "the disk tier stores keys evicted from memory: it needs a --max-memory above 0, and a \
+                policy other than noeviction";
             return Err(NodeError::Config(text.into()));
         }
         self.disk.as_ref().map_or(Ok(()), DiskSettings::check).map_err(NodeError::Config)?;
@@ -132,9 +136,11 @@ impl NodeBuilder {
             zone: self.zone,
             tuning: self.tuning,
             memory,
+            memory_settings,
+            memory_plan,
             namespaces: self.namespaces,
-            near_bytes: self.near_bytes.unwrap_or(if self.owns_nothing { LITE_NEAR_BYTES } else { 0 }),
-            value_bytes: checked_size("max_value_size", self.sizes.value_bytes, VALUE_BYTES_MAX)?,
+            near_bytes,
+            value_bytes,
             collection_bytes: checked_size(
                 "max_collection_size",
                 self.sizes.collection_bytes,
@@ -159,6 +165,19 @@ impl NodeBuilder {
         }
         Ok(())
     }
+}
+
+fn memory_limit(
+    max: MaxMemory,
+    bytes: Option<u64>,
+    policy: Option<EvictionPolicy>,
+) -> Result<MemoryLimit, NodeError> {
+    if bytes.is_none() && matches!(max, MaxMemory::Percent(_)) {
+        let text = "cannot determine how much memory this system has: give max_memory a size such as 512mb";
+        return Err(NodeError::Config(text.into()));
+    }
+    let default = if bytes.is_some() { EvictionPolicy::AllKeysLfu } else { EvictionPolicy::NoEviction };
+    Ok(MemoryLimit { bytes, policy: policy.unwrap_or(default) })
 }
 
 fn checked_size(setting: &str, bytes: usize, max: usize) -> Result<usize, NodeError> {

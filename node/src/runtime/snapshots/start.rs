@@ -66,6 +66,10 @@ impl Snapshots {
         !self.decided.is_cancelled() && self.start.lock().follows.is_none()
     }
 
+    pub(in crate::runtime) fn is_start_decided(&self) -> bool {
+        self.decided.is_cancelled()
+    }
+
     /// Waits until the source of this node's data is decided.
     pub(in crate::runtime) async fn start_decided(&self) {
         self.decided.cancelled().await;

@@ -124,11 +124,13 @@ impl Drop for Watched {
     }
 }
 
-/// Trims the heap whenever enough memory has been freed, until the future is dropped.
-pub(super) async fn trim_loop(engine: Engine) {
+/// Trims the heap whenever enough memory has been freed, until the future is dropped. The process runs `nodes` equal
+/// nodes.
+pub(super) async fn trim_loop(engine: Engine, nodes: u64) {
     let Some(idle) = excess_of(&engine) else { return };
     engine.set_trim_hook(trim);
-    let ceiling = Mutex::new(Ceiling::new(engine.memory().max_bytes, idle));
+    let ceiling_for = move |max_bytes: u64| Ceiling::new(max_bytes.saturating_mul(nodes), idle);
+    let ceiling = Mutex::new(ceiling_for(engine.memory().max_bytes));
     let heap = Watched(Arc::new(Heap { engine, ceiling, reached_ceiling: Notify::new() }));
     // Most writes reuse freed memory, so their allowance must also be renewed during a round of compaction.
     let renew = async {
@@ -141,13 +143,14 @@ pub(super) async fn trim_loop(engine: Engine) {
     };
     tokio::select! {
         () = renew => {}
-        () = reclaim_loop(&heap.0) => {}
+        () = reclaim_loop(&heap.0, ceiling_for) => {}
     }
 }
 
 #[expect(clippy::disallowed_methods, reason = "a process of its own: no time is simulated here")]
-async fn reclaim_loop(heap: &Arc<Heap>) {
+async fn reclaim_loop(heap: &Arc<Heap>, ceiling_for: impl Fn(u64) -> Option<Ceiling>) {
     let engine = &heap.engine;
+    let mut max_bytes = engine.memory().max_bytes;
     let mut known = Excess::default();
     let mut rests_until = Instant::now();
     let mut trimmed_at = Instant::now();
@@ -156,7 +159,10 @@ async fn reclaim_loop(heap: &Arc<Heap>) {
         // The measurement fails while the process has no file descriptor to spare.
         let before = excess_of(engine).unwrap_or(known.left);
         let used = allocated_bytes(engine);
-        let max_bytes = engine.memory().max_bytes;
+        if max_bytes != engine.memory().max_bytes {
+            max_bytes = engine.memory().max_bytes;
+            *heap.ceiling.lock() = ceiling_for(max_bytes);
+        }
         let is_full = max_bytes > 0 && used + before > max_bytes;
         let is_shrinking = removal.handle_check(used, engine.removable_records()) && !is_full;
         known.is(before);

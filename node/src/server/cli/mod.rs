@@ -20,6 +20,7 @@ mod inspection;
 mod keygen;
 mod leave;
 mod left_out;
+mod local_node;
 mod locks;
 mod logging;
 mod maintenance;
@@ -127,6 +128,7 @@ fn innermost(matches: &ArgMatches) -> &ArgMatches {
 fn execute(command: Command, written: &Written) -> ExitCode {
     let outcome = match command {
         Command::Keygen(args) => keygen::keygen(&args),
+        Command::Token(args) => local_node::token(&args),
         Command::Status(args) => status::status(&args),
         Command::Members(args) => members::members(&args),
         Command::Slots(args) => members::slots(&args),

@@ -5,19 +5,22 @@
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use redis_rs::{Cmd, Parser, ServerError, Value};
+use rumour::settings::variables;
 use rumour_transport::certificates::explain;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, ClientConfig, ClientConnection, StreamOwned};
 
 use super::admin_client::address::Address;
+use super::args::RunArgs;
 use super::client_tls::ClientCertificate;
-use super::{Failure, text_file};
+use super::{Failure, local_node, text_file};
 
+const DEFAULT_PORT: u16 = 6379;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const SILENCE_LIMIT: Duration = Duration::from_secs(60);
@@ -28,9 +31,9 @@ const WINDOW_BYTES: usize = 256 * 1024;
 /// The flags that select a node and log in to it.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RedisNode {
-    /// The Redis port of any node
-    #[arg(long, env = "RUMOUR_REDIS", default_value = "127.0.0.1:6379", value_name = "ADDR", value_parser = host_and_port)]
-    pub(super) redis: String,
+    /// The Redis port of any node [default: that of the node in this folder if it is on loopback, or 127.0.0.1:6379]
+    #[arg(long, env = "RUMOUR_REDIS", value_name = "ADDR", value_parser = host_and_port)]
+    redis: Option<String>,
     #[command(flatten)]
     pub(super) access: RedisAccess,
 }
@@ -39,9 +42,9 @@ pub(crate) struct RedisNode {
 #[derive(Debug, clap::Args)]
 pub(crate) struct RedisAccess {
     /// The user to log in as [default: default]
-    #[arg(long, env = "RUMOUR_REDIS_USER", value_name = "NAME", requires = "redis_password_file")]
+    #[arg(long, env = "RUMOUR_REDIS_USER", value_name = "NAME")]
     redis_user: Option<String>,
-    /// File with the password for the Redis port
+    /// File with the password for the Redis port [default: `RUMOUR_REDIS_PASSWORD`, or the file of the node in this folder]
     #[arg(long, env = "RUMOUR_REDIS_PASSWORD_FILE", value_name = "FILE")]
     redis_password_file: Option<PathBuf>,
     /// Use TLS, and trust these CA certificates (PEM)
@@ -60,18 +63,43 @@ pub(super) struct Login {
 }
 
 impl RedisNode {
+    pub(super) fn addr(&self) -> String {
+        // A configuration file in the working folder must not be able to send data or a secret to another machine.
+        let local = || own_address(&local_node::settings(true)).filter(Address::is_on_loopback)?.socket();
+        self.redis.clone().or_else(local).unwrap_or_else(|| format!("127.0.0.1:{DEFAULT_PORT}"))
+    }
+
     pub(super) fn connect(&self) -> Result<Connection, Failure> {
-        Connection::to_node(&self.redis, &self.access.login()?)
+        let addr = self.addr();
+        Connection::to_node(&addr, &self.access.login(&addr)?)
     }
 }
 
+fn own_address(node: &RunArgs) -> Option<Address> {
+    Address::parse(node.redis.as_deref().unwrap_or("127.0.0.1"), DEFAULT_PORT)
+}
+
 impl RedisAccess {
-    pub(super) fn login(&self) -> Result<Login, Failure> {
-        let password = self
-            .redis_password_file
-            .as_deref()
-            .map(|path| text_file::read(path, "the Redis password"))
-            .transpose()?;
+    fn password(&self, addr: &str) -> Result<Option<String>, Failure> {
+        let read = |path: &Path| text_file::read(path, "the Redis password");
+        if let Some(path) = &self.redis_password_file {
+            return Ok(Some(read(path)?));
+        }
+        let of_local_node = || {
+            let node = local_node::settings(false);
+            let is_local = Address::parse(addr, DEFAULT_PORT)?.is_same_socket(&own_address(&node)?);
+            // The file may be readable only by the node's user. Other users must pass the flag.
+            read(&node.redis_password_file.filter(|_| is_local)?).ok()
+        };
+        Ok(variables::redis_password()?.or_else(of_local_node))
+    }
+
+    /// Returns the login for the server at `addr`.
+    pub(super) fn login(&self, addr: &str) -> Result<Login, Failure> {
+        let password = self.password(addr)?;
+        if self.redis_user.is_some() && password.is_none() {
+            return Err(Failure::usage("--redis-user needs a password: give --redis-password-file"));
+        }
         let auth = password.map(|text| {
             let words =
                 ["AUTH"].into_iter().chain(self.redis_user.as_deref()).chain([text_file::word(&text)]);
@@ -358,7 +386,7 @@ pub(super) fn encode(words: &[&[u8]]) -> Vec<u8> {
 /// Accepts the same forms as `--admin`, with `redis://` as the scheme.
 pub(super) fn host_and_port(text: &str) -> Result<String, &'static str> {
     let address =
-        Address::parse(text.strip_prefix("redis://").unwrap_or(text), 6379).filter(|_| text != "off");
+        Address::parse(text.strip_prefix("redis://").unwrap_or(text), DEFAULT_PORT).filter(|_| text != "off");
     address.and_then(|address| address.socket()).ok_or(
         "--redis or RUMOUR_REDIS takes a host, a port or both, such as 127.0.0.1:6379; users, passwords and TLS have their own flags",
     )

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 
+use rumour::internals::{MaxMemory, memory_limit_bytes};
 use rumour::redis::{RedisDoor, Shutdown};
 use rumour::settings::credentials::CredentialFiles;
 use rumour::settings::node_builder::{builder, name, warn_about_settings};
@@ -32,7 +33,7 @@ pub(super) fn prepare(args: &RunArgs) -> Result<Prepared, Failure> {
     let mut watched = WatchedFiles::default();
     let mut doors = ClientPorts::of(args, &mut watched, DEFAULT_PORTS)?;
     doors.redis.iter_mut().for_each(|redis| redis.limits = files::client_limits(args));
-    let node = builder(args)?;
+    let node = builder(args)?.limit_memory(args.max_memory.unwrap_or(MaxMemory::SERVER));
     let files = CredentialFiles::of(args)?;
     let credentials = files.read()?;
     let node = match otlp::start(args, name(args)?)? {
@@ -64,9 +65,12 @@ pub(super) fn run(given: &Written) -> Result<(), Failure> {
     let (settings, prepared) = read_settings(given).inspect_err(|_| config::print_variable_warnings())?;
     let Prepared { node, doors, watched, credentials: (files, credentials) } = prepared;
     let args = &settings.args;
-    if let Some(limit) = args.max_memory {
-        arenas::fit_to(limit.as_u64());
-    }
+    arenas::fit_to(match args.max_memory.unwrap_or(MaxMemory::SERVER) {
+        MaxMemory::Bytes(bytes) => bytes,
+        MaxMemory::Percent(percent) | MaxMemory::UpToPercent(percent) => {
+            memory_limit_bytes().unwrap_or(0) / 100 * percent
+        }
+    });
     let log = logging::start(args.log.as_deref().unwrap_or(logging::DEFAULT_FILTER), args.log_json)?;
     variables::log_warnings();
     run_nodes(async {
@@ -78,7 +82,7 @@ pub(super) fn run(given: &Written) -> Result<(), Failure> {
         let (shutdown, mut shutdowns) = tokio::sync::mpsc::channel(1);
         let hangups = Hangups::new()?;
         let mut server =
-            Server::launch(node, doors, |door: RedisDoor| door.stopping(shutdown).logging(log.clone()))
+            Server::launch(node, doors, 1, |door: RedisDoor| door.stopping(shutdown).logging(log.clone()))
                 .await
                 .map_err(|failure| Failure::Failed(failure.into_text()))?;
         signals::notify_ready();

@@ -32,9 +32,11 @@ pub(super) struct Server {
 
 impl Server {
     /// Binds all ports and then launches the node. `empower` is passed to [`BoundPorts::bind`].
+    /// `nodes` is the number of nodes in this process.
     pub(super) async fn launch(
         node: NodeBuilder,
         doors: ClientPorts,
+        nodes: u64,
         empower: impl FnOnce(RedisDoor) -> RedisDoor,
     ) -> Result<Self, Failure> {
         let ports = BoundPorts::bind(doors, empower).await?;
@@ -51,7 +53,7 @@ impl Server {
         let engine = node.engine();
         let stopped = stop.clone();
         doors.spawn(async move {
-            stopped.run_until_cancelled(malloc_trim::trim_loop(engine)).await;
+            stopped.run_until_cancelled(malloc_trim::trim_loop(engine, nodes)).await;
         });
         Ok(Self { node, leave, redis_limits, doors, _stop_guard: stop.clone().drop_guard(), stop })
     }

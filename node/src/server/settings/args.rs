@@ -15,8 +15,8 @@ use super::preset::Preset;
 use super::sources::SourceTable;
 use super::values::Trimmed;
 use crate::base::keyspace_events::KeyspaceEvents;
+use crate::base::memory_plan::MaxMemory;
 use crate::base::partition::Partition;
-use crate::base::process::memory_limit_bytes;
 use crate::base::route::Route;
 use crate::cluster::gossip::RedisAddr;
 use crate::cluster::placement::Replicas;
@@ -78,9 +78,13 @@ pub struct RunArgs {
     /// learn it from any node
     #[arg(long, env = "RUMOUR_REDIS_ADVERTISE", value_name = "ADDR", value_parser = Trimmed(RedisAddr::from_str))]
     pub redis_advertise: Option<RedisAddr>,
-    /// File with the password that Redis clients must send [default: none]
+    /// File with the password that Redis clients must send; `RUMOUR_REDIS_PASSWORD` can hold the password itself
+    /// [default: none]
     #[arg(long, env = "RUMOUR_REDIS_PASSWORD_FILE", value_name = "FILE")]
     pub redis_password_file: Option<PathBuf>,
+    /// Whether the Redis, Sentinel and admin ports serve only this machine while they need no credentials [default: true]
+    #[arg(long, env = "RUMOUR_PROTECTED_MODE", value_name = "true|false", value_parser = Trimmed(BoolishValueParser::new()), hide_possible_values = true)]
+    pub protected_mode: Option<bool>,
     /// File with users and their permissions, in the ACL syntax of Redis, instead of one password
     #[arg(long, env = "RUMOUR_REDIS_USERS_FILE", value_name = "FILE")]
     pub redis_users_file: Option<PathBuf>,
@@ -106,11 +110,11 @@ pub struct RunArgs {
     #[arg(long, env = "RUMOUR_REDIS_RATE_PER_ADDRESS", value_name = "N", value_parser = Trimmed(count::<NonZeroU32>))]
     pub redis_rate_per_address: Option<NonZeroU32>,
     /// Memory for the requests, transactions and unread replies of all Redis clients, besides --max-memory; at least
-    /// 1mib, and 0 is no limit [default: 512mib]
+    /// 1mib, and 0 is no limit [default: a sixteenth of the memory, from 32mib to 512mib]
     #[arg(long, env = "RUMOUR_MAXMEMORY_CLIENTS", value_name = "SIZE", value_parser = Trimmed(size))]
     pub maxmemory_clients: Option<ByteSize>,
     /// Size of one Redis client's transaction, or of the requests that wait until it reads its replies; at least 1mib,
-    /// and 0 is no limit [default: 256mib]
+    /// and 0 is no limit [default: half of the default of --maxmemory-clients, or 256mib if that is set]
     #[arg(long, env = "RUMOUR_CLIENT_QUERY_BUFFER_LIMIT", value_name = "SIZE", value_parser = Trimmed(size))]
     pub client_query_buffer_limit: Option<ByteSize>,
     /// How far a client may fall behind, as in Redis: the class normal or pubsub, a hard limit, a soft limit and its
@@ -123,7 +127,7 @@ pub struct RunArgs {
     /// Loop iterations and calls after which a script is aborted [default: 50000000]
     #[arg(long, env = "RUMOUR_LUA_STEP_LIMIT", value_name = "N", value_parser = Trimmed(count::<NonZeroU64>))]
     pub lua_step_limit: Option<NonZeroU64>,
-    /// Memory at which a script is aborted, at least 4mib [default: 64mib]
+    /// Memory at which a script is aborted, at least 4mib [default: a sixteenth of the memory, from 16mib to 64mib]
     #[arg(long, env = "RUMOUR_LUA_MEMORY_LIMIT", value_name = "SIZE", value_parser = Trimmed(size))]
     pub lua_memory_limit: Option<ByteSize>,
     /// Scope of SCAN, KEYS and RANDOMKEY: the whole cluster, or only this node for clients that query each
@@ -149,7 +153,7 @@ pub struct RunArgs {
     /// TCP address of the admin port, a port on 127.0.0.1, or "off" [default: 127.0.0.1:7480]
     #[arg(long, env = "RUMOUR_ADMIN", value_name = "ADDR", value_parser = Trimmed(String::from_str))]
     pub admin: Option<String>,
-    /// File with full-access admin tokens, one per line [default: not required]
+    /// File with full-access admin tokens, one per line [default: the token that `rumour token` prints]
     #[arg(long, env = "RUMOUR_ADMIN_TOKEN_FILE", value_name = "FILE")]
     pub admin_token_file: Option<PathBuf>,
     /// File with read-only admin tokens, one per line; they cannot see cached values
@@ -184,11 +188,11 @@ pub struct RunArgs {
     #[arg(long, env = "RUMOUR_CA_FILE", value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
     /// Memory limit for entries, such as 512mb (decimal), 2gib (binary) or 60% of the cgroup or machine; 0 is no
-    /// limit; connections and queues use additional memory [default: no limit]
+    /// limit; connections and queues use additional memory [default: 60%, or less in a small container]
     #[arg(long, env = "RUMOUR_MAX_MEMORY", value_name = "SIZE", value_parser = Trimmed(size_or_share))]
-    pub max_memory: Option<ByteSize>,
-    /// The longest string or element that clients may write, from 1mib to 512mib; above 128mib, it raises the defaults
-    /// of the client buffers [default: 8mib]
+    pub max_memory: Option<MaxMemory>,
+    /// The longest string or element that clients may write, from 1mib to 512mib; the default client buffers
+    /// hold at least four such values [default: 8mib]
     #[arg(long, env = "RUMOUR_MAX_VALUE_SIZE", value_name = "SIZE", value_parser = Trimmed(size))]
     pub max_value_size: Option<ByteSize>,
     /// The size to which clients may grow a collection, from 1mib to 4gib [default: 256mib]
@@ -327,12 +331,10 @@ pub fn size(text: &str) -> Result<ByteSize, String> {
         .map_err(|_| "expected a number of bytes, or a size with a unit such as 512mb or 2gib".to_owned())
 }
 
-fn size_or_share(text: &str) -> Result<ByteSize, String> {
-    let Some(percent) = text.strip_suffix('%') else { return size(text) };
+fn size_or_share(text: &str) -> Result<MaxMemory, String> {
+    let Some(percent) = text.strip_suffix('%') else { return Ok(MaxMemory::Bytes(size(text)?.as_u64())) };
     let percent = percent.trim().parse::<u64>().ok().filter(|percent| (1..=100).contains(percent));
-    let all = memory_limit_bytes()
-        .ok_or("cannot determine how much memory this system has: specify a size such as 512mb")?;
-    Ok(ByteSize(all / 100 * percent.ok_or("expected a percentage from 1% to 100%")?))
+    Ok(MaxMemory::Percent(percent.ok_or("expected a percentage from 1% to 100%")?))
 }
 
 /// Parses a duration in any case. If `M` is the only unit in upper case, it could mean minutes or months.

@@ -46,6 +46,7 @@ impl BoundPorts {
             door.limits().set(setup.limits);
             door.limits().set_for_buffers(setup.buffers);
             let door = door
+                .protected_mode(!doors.is_open)
                 .limiting_subscribers(setup.subscribers)
                 .limiting_scripts(setup.scripts)
                 .set_if_some(setup.users, RedisDoor::for_users)
@@ -54,7 +55,8 @@ impl BoundPorts {
         }
         let mut http = Vec::new();
         if let Some(AdminSetup { flag, addr, tokens, hosts, tls }) = doors.admin {
-            let door = bind_http(flag, addr).await?.asking_for(tokens).named(hosts);
+            let door =
+                bind_http(flag, addr).await?.asking_for(tokens).named(hosts).protected_mode(!doors.is_open);
             http.push(door.set_if_some(tls, AdminDoor::encrypted));
         }
         if let Some(addr) = doors.metrics {

@@ -21,7 +21,7 @@ const COMMON: [&str; 11] = [
 const TOPICS: [(&str, &[&str]); 11] = [
     ("Cluster", &["cluster", "replicas", "zone", "weight"]),
     ("Network between peers", &["advertise", "congestion_", "segmentation_", "sync_", "cert_", "ca_"]),
-    ("Redis port", &["redis_", "maxmemory_clients", "client_", "lua_", "notify_"]),
+    ("Redis port", &["redis_", "protected_", "maxmemory_clients", "client_", "lua_", "notify_"]),
     ("Sentinel port", &["sentinel"]),
     ("Admin and metrics ports", &["admin_", "metrics"]),
     ("Memory and disk", &["max_value_", "max_collection_", "eviction", "near_", "disk", "max_disk"]),

@@ -9,7 +9,6 @@ use super::args::RunArgs;
 use super::optional::SetIfSome;
 use super::{SettingsError, prefixes, text_file, values};
 use crate::replica::config::Tuning;
-use crate::replica::report::status::warnings::no_memory_limit;
 use crate::replica::snapshot::SnapshotSettings;
 use crate::replica::store::disk::DiskSettings;
 use crate::runtime::builder::NodeBuilder;
@@ -74,7 +73,7 @@ pub fn self_contained(args: &RunArgs) -> NodeBuilder {
             Some(weight) => node.weight(weight),
             None => node.own_nothing(),
         })
-        .set_if_some(bytes(args.max_memory), NodeBuilder::max_memory)
+        .set_if_some(args.max_memory, NodeBuilder::limit_memory)
         .set_if_some(bytes(args.max_value_size), NodeBuilder::max_value_size)
         .set_if_some(bytes(args.max_collection_size), NodeBuilder::max_collection_size)
         .set_if_some(args.eviction, NodeBuilder::eviction)
@@ -128,8 +127,8 @@ fn no_snapshot_location() -> SettingsError {
     )
 }
 
-/// Logs warnings about valid but probably unintended settings: secrets readable by others, odd prefixes in
-/// buckets, and a missing memory limit.
+/// Logs warnings about valid but probably unintended settings: secrets readable by others, and odd prefixes in
+/// buckets.
 pub fn warn_about_settings(args: &RunArgs) {
     let secrets = [
         (&args.key_file, "the cluster key"),
@@ -149,8 +148,4 @@ pub fn warn_about_settings(args: &RunArgs) {
         path.iter().for_each(|path| text_file::warn_if_open(path, what));
     }
     prefixes::bucket_warnings(args).for_each(|warning| tracing::warn!("{warning}"));
-    if args.max_memory.is_none_or(|limit| limit.as_u64() == 0) {
-        let warning = no_memory_limit();
-        tracing::warn!("{}. {}", warning.cause, warning.action);
-    }
 }

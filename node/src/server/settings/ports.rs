@@ -12,7 +12,7 @@ use rand::rngs::SmallRng;
 
 use super::args::{RedisKeys, RunArgs};
 use super::watched_files::WatchedFiles;
-use super::{SettingsError, text_file, values};
+use super::{SettingsError, text_file, values, variables};
 use crate::ports::admin::AdminTokens;
 use crate::ports::common::{ClientLimits, DoorTls, TlsPem};
 use crate::ports::redis::{
@@ -27,6 +27,8 @@ pub struct ClientPorts {
     pub redis: Option<RedisSetup>,
     pub admin: Option<AdminSetup>,
     pub metrics: Option<SocketAddr>,
+    /// Whether protected mode is off.
+    pub is_open: bool,
 }
 
 pub struct RedisSetup {
@@ -129,6 +131,7 @@ impl ClientPorts {
         check_distinct(&[("redis", redis), ("admin", admin), ("sentinel", sentinel), ("metrics", metrics)])?;
         Ok(Self {
             metrics,
+            is_open: args.protected_mode == Some(false),
             redis: redis.map(|addr| RedisSetup::of(addr, sentinel, args, watched)).transpose()?,
             admin: admin.map(|addr| AdminSetup::of(addr, args, watched)).transpose()?,
         })
@@ -193,17 +196,17 @@ pub fn script_limits(args: &RunArgs) -> ScriptLimits {
         time: args.lua_time_limit.map_or(default.time, Duration::from_millis),
         steps: args.lua_step_limit.unwrap_or(default.steps),
         memory_bytes: args.lua_memory_limit.map_or(default.memory_bytes, bytes_of),
+        is_memory_named: args.lua_memory_limit.is_some(),
     }
 }
 
 pub fn buffer_limits(args: &RunArgs) -> BufferLimits {
-    let value_bytes = args.max_value_size.map_or(0, bytes_of);
-    let mut default = BufferLimits::default();
-    default.total_bytes = default.total_bytes.max(value_bytes.saturating_mul(4));
-    default.query_bytes = default.query_bytes.max(value_bytes.saturating_mul(2));
+    let default = BufferLimits::default();
     BufferLimits {
         total_bytes: args.maxmemory_clients.map_or(default.total_bytes, bytes_of),
         query_bytes: args.client_query_buffer_limit.map_or(default.query_bytes, bytes_of),
+        is_total_named: args.maxmemory_clients.is_some(),
+        is_query_named: args.client_query_buffer_limit.is_some(),
     }
 }
 
@@ -245,8 +248,13 @@ fn tls(
 }
 
 fn users(args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Option<Users>, SettingsError> {
+    let in_variable = variables::redis_password()?;
     match (args.redis_users_file.clone(), args.redis_password_file.clone()) {
-        (None, None) => Ok(None),
+        (None, None) => Ok(in_variable.map(|text| Users::with_password(Some(&password(&text))))),
+        _ if in_variable.is_some() => Err(SettingsError::usage(format!(
+            "give only one of {}, --redis-password-file and --redis-users-file",
+            variables::REDIS_PASSWORD
+        ))),
         (Some(path), None) => {
             let users = Users::from_file(UsersOnDisk(path.clone())).map_err(|error| {
                 if path.exists() {

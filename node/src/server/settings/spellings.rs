@@ -1,10 +1,12 @@
 //! Warnings about valid values that probably do not mean what their author intended.
 
+use bytesize::ByteSize;
 use clap::builder::Str;
 
 use super::args::RunArgs;
 use super::written::{Merged, definitions};
 use crate::base::keyspace_events::KeyspaceEvents;
+use crate::base::memory_plan::MaxMemory;
 use crate::base::text;
 
 /// A size below this probably lacks its unit.
@@ -36,8 +38,10 @@ pub fn log_warnings(settings: &Merged) {
 }
 
 fn size_warnings(args: &RunArgs) -> Vec<String> {
+    let max_memory =
+        if let Some(MaxMemory::Bytes(bytes)) = args.max_memory { Some(ByteSize(bytes)) } else { None };
     let sizes = [
-        ("max_memory", args.max_memory),
+        ("max_memory", max_memory),
         ("near_memory", args.near_memory),
         ("maxmemory_clients", args.maxmemory_clients),
         ("client_query_buffer_limit", args.client_query_buffer_limit),

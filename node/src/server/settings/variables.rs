@@ -2,9 +2,12 @@
 
 use super::config_file::{TABLES, intended_key};
 use super::written::definitions;
+use super::{SettingsError, text_file};
 use crate::base::text;
 
 const PREFIX: &str = "RUMOUR_";
+/// The one secret that a variable can hold. It has no flag, because other users can read the flags of a process.
+pub const REDIS_PASSWORD: &str = "RUMOUR_REDIS_PASSWORD";
 const MISSPELT_PREFIX: &str = "RUMOR_";
 /// The variables of the other `rumour` commands, which often share a node's environment.
 const OF_COMMANDS: [&str; 8] = [
@@ -29,6 +32,15 @@ pub fn warnings() -> Vec<String> {
         .collect()
 }
 
+/// Returns the Redis password in the environment, if there is one.
+pub fn redis_password() -> Result<Option<String>, SettingsError> {
+    let Some(value) = std::env::var_os(REDIS_PASSWORD).filter(|value| !value.is_empty()) else {
+        return Ok(None);
+    };
+    let text = value.into_string().ok().filter(|text| !text_file::word(text).trim().is_empty());
+    text.map(Some).ok_or_else(|| SettingsError::usage(format!("{REDIS_PASSWORD} is blank, or is not UTF-8")))
+}
+
 /// Logs the [`warnings`].
 pub fn log_warnings() {
     for warning in warnings() {
@@ -39,7 +51,7 @@ pub fn log_warnings() {
 fn warning(name: &str, value: &str, keys: &[&str]) -> Option<String> {
     let upper = name.trim_matches(text::is_blank).to_uppercase();
     let key = upper.strip_prefix(PREFIX).or_else(|| upper.strip_prefix(MISSPELT_PREFIX))?.to_lowercase();
-    if value.is_empty() || is_known(name, keys) || is_service_link(name, value) {
+    if value.is_empty() || name == REDIS_PASSWORD || is_known(name, keys) || is_service_link(name, value) {
         return None;
     }
     let advice = match intended_key(&key, &[keys, &TABLES].concat()) {

@@ -197,9 +197,8 @@ fn values_of(key: &str, value: &toml::Value) -> Result<Vec<OsString>, String> {
 mod tests {
     use std::time::Duration;
 
-    use bytesize::ByteSize;
-
     use super::*;
+    use crate::base::memory_plan::MaxMemory;
     use crate::base::route::Route;
     use crate::cluster::placement::Replicas;
     use crate::{Consistency, EvictionPolicy, NamespaceSettings};
@@ -246,7 +245,7 @@ mod tests {
         {
             assert_eq!(
                 merge(&[], &format!("max_memory = {text}")).unwrap().max_memory,
-                Some(ByteSize(bytes))
+                Some(MaxMemory::Bytes(bytes))
             );
         }
         let message = merge(&[], "eviction = 'lru'\n").unwrap_err();

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 
-use crate::support::{PATIENCE, Reply, Spec, TempDir, eventually, one_line, printed_by, write_keys, written};
+use crate::support::{PATIENCE, Spec, TempDir, eventually, one_line, printed_by, write_keys, written};
 
 /// A certificate authority whose certificate is stored in a file.
 pub(crate) struct Authority {
@@ -119,9 +119,10 @@ fn cluster_admits_only_certificates_of_its_authority() {
     theirs.issue(&dir, "gamma");
     for stranger in [theirs.node(&dir, "gamma", "gamma"), Spec::keyed(&dir, "delta")] {
         let before = first.refused("unknown_certificate");
-        let stranger = stranger.seed(first.spec.peer()).serve();
+        let stranger = stranger.seed(first.spec.peer()).start();
         first.wait_refused("unknown_certificate", before + 1);
-        assert_eq!(stranger.say("DBSIZE"), Reply::Number(0));
+        stranger.wait_status(PATIENCE, |_| true);
+        assert!(stranger.say("DBSIZE").is_error("LOADING "));
         assert_eq!(first.members().expect("it answers"), both);
     }
 }

@@ -102,14 +102,6 @@ fn overview_warns_of_fewer_members_than_replicas() {
 }
 
 #[test]
-fn missing_memory_limit_is_reported_in_log_and_status() {
-    let node = Spec::keyed(&TempDir::new(), "a").serve();
-    for text in [node.log(), node.status()["warnings"].to_string()] {
-        assert!(text.contains("no memory limit") && text.contains("Set --max-memory"), "{text}");
-    }
-}
-
-#[test]
 fn the_version_info_and_the_build_metric_name_the_commit() {
     let dir = TempDir::new();
     let node = Spec::keyed(&dir, "a").serve();

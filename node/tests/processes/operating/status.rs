@@ -19,7 +19,7 @@ fn at_terminal(node: &Node, args: &[&str], last: &str) -> String {
 fn status_at_a_terminal_has_one_verdict_and_no_internal_counters() {
     let dir = TempDir::new();
     let seed = Spec::keyed(&dir, "a").with("--max-memory", "100mb").serve();
-    let stranger = Spec::new(&dir, "b", &keygen(&dir, "other.key")).seed(seed.spec.peer()).serve();
+    let stranger = Spec::new(&dir, "b", &keygen(&dir, "other.key")).seed(seed.spec.peer()).start();
     seed.wait_member(PATIENCE);
     stranger.wait_status(PATIENCE, |status| {
         status["verdict"]["cause"].as_str().is_some_and(|cause| cause.contains("check the cluster key"))

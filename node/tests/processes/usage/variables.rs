@@ -19,7 +19,6 @@ fn check_suggests_the_right_name_and_omits_the_value() {
         ("RUMOR_SEEDS", "RUMOUR_SEEDS?"),
         ("rumour_seeds", "RUMOUR_SEEDS?"),
         ("RUMOUR_SEEDS ", "RUMOUR_SEEDS?"),
-        ("RUMOUR_REDIS_PASSWORD", "RUMOUR_REDIS_PASSWORD_FILE, which takes the path"),
         ("RUMOUR_PASSWORD", "RUMOUR_REDIS_PASSWORD_FILE"),
         ("RUMOUR_CLUSTER_KEY", "RUMOUR_KEY_FILE"),
         ("RUMOUR_MAXMEMORY_POLICY", "RUMOUR_EVICTION?"),

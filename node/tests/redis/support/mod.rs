@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use rumour::redis::{RedisConfig, RedisDoor, RedisStats};
+use rumour::redis::{RedisConfig, RedisDoor, RedisStats, Users, UsersFile};
 use rumour::snapshot::SnapshotSettings;
 use rumour::{ClusterKey, Node, NodeBuilder};
 use tokio::runtime::Runtime;
@@ -42,6 +42,11 @@ pub(crate) struct Door {
 impl Door {
     pub(crate) fn open() -> Self {
         Self::open_with(|_| {})
+    }
+
+    /// Starts a node that has no memory limit, as Redis by default.
+    pub(crate) fn unlimited() -> Self {
+        Self::open_on(|node| node.max_memory(0), |_| {})
     }
 
     /// Starts a node with default settings, and connects a client.
@@ -156,4 +161,21 @@ pub(crate) fn exchange(addr: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     let mut answer = Vec::new();
     let _ = client.stream.read_to_end(&mut answer);
     answer
+}
+
+/// Returns a listener with these users, besides an open `default`.
+pub(crate) fn with_users(door: RedisDoor, users: &'static str) -> RedisDoor {
+    struct Fixed(&'static str);
+
+    impl UsersFile for Fixed {
+        fn read(&self) -> Result<String, String> {
+            Ok(format!("user default on nopass ~* &* +@all\n{}", self.0))
+        }
+
+        fn write(&self, _: &str) -> Result<(), String> {
+            Err("the users are fixed".to_owned())
+        }
+    }
+
+    door.for_users(Users::from_file(Fixed(users)).unwrap())
 }

@@ -44,7 +44,8 @@ info = r.info()
 assert tuple(map(int, info["redis_version"].split("."))) >= (7, 4, 0), info
 assert info["arch_bits"] == 64 and info["cluster_enabled"] == 0 and info["role"] == "master", info
 assert set(r.info("memory")) >= {"maxmemory", "maxmemory_policy"}
-assert r.config_get("maxmemory*") == {"maxmemory": "0", "maxmemory-clients": "536870912", "maxmemory-policy": "noeviction"}
+memory = r.config_get("maxmemory*")
+assert int(memory.pop("maxmemory-clients")) > 0 and memory == {"maxmemory": "0", "maxmemory-policy": "noeviction"}
 assert r.command_count() == len(r.command()) > 25
 assert r.command()["mset"]["step_count"] == 2
 

@@ -108,7 +108,7 @@ impl ContributionHistory {
     /// Records a client's write. It removes the contributions that it observed and did not keep.
     pub(crate) fn mint(&mut self, site: Site<'_>, before: Option<&Entry>, after: &Entry) -> Checked {
         self.note_write(after);
-        self.note_contributions(site, before, after);
+        self.note_contributions(before, after);
         let held = self.held(after)?;
         let is_after_epoch = held.iter().all(|dot| self.made[dot].started >= after.stamp());
         require(is_after_epoch, "a write continues nothing that its node has seen replaced", || {
@@ -297,7 +297,7 @@ impl ContributionHistory {
     }
 
     /// Records the contributions that a write has made.
-    fn note_contributions(&mut self, site: Site<'_>, before: Option<&Entry>, after: &Entry) {
+    fn note_contributions(&mut self, before: Option<&Entry>, after: &Entry) {
         let continued = before.filter(|before| before.stamp() == after.stamp());
         visit_parts(after, &mut |part| {
             let (name, started, dot) = match &part {

@@ -149,8 +149,13 @@ impl Ledger {
     /// Records that a node has dropped a copy of another owner's key.
     pub(crate) fn give_up(&mut self, key: &[u8], entry: &Entry) {
         if self.evictions.latest.is_some() {
-            self.evictions.given_up.entry(Bytes::copy_from_slice(key)).or_default().push(entry.clone());
+            self.note_dropped(key, entry);
         }
+    }
+
+    /// Records an entry for which a node may owe purges, now or once eviction begins.
+    pub(crate) fn note_dropped(&mut self, key: &[u8], entry: &Entry) {
+        self.evictions.given_up.entry(Bytes::copy_from_slice(key)).or_default().push(entry.clone());
     }
 
     pub(crate) fn lose(&mut self, key: &[u8]) {

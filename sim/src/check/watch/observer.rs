@@ -173,6 +173,9 @@ impl Observer for Watch {
                 self.note_if_last_copy(key, entry);
             }
         }
+        if why == Removal::Forced {
+            self.ledger.lock().note_dropped(key, entry);
+        }
         self.report(self.ledger.lock().remove(key, entry, why, self.clock.now_ms()));
         self.record(key, |history, site| history.remove(site, entry, why));
         self.change("a removal", |replica, _| replica.remove(key, entry, why));

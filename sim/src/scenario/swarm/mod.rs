@@ -63,7 +63,7 @@ async fn storm(world: World, nodes: usize) -> Figures {
     let setup = Setup::draw(&world, &plan, &mut rng);
     let cluster = &setup.cluster;
     let founders = plan.draw_founders(&mut rng);
-    start_each(cluster, &founders).await;
+    operations::start_in_any_order(cluster, &founders, &mut world.rng("first starts")).await;
     draw_links(&world);
     all_count(cluster, &founders).await;
     start_workers(cluster, founders.len()).await;

@@ -3,6 +3,7 @@
 use rumour::NodeError;
 
 use crate::check::{Shown, is_sourced, show, shown_of};
+use crate::cluster::SEEDS;
 use crate::harness::prelude::*;
 
 /// Maximum time until the nodes of a healthy cluster are ready after a start.
@@ -13,6 +14,17 @@ const LOADED_WAIT_MAX: Duration = Duration::from_secs(3);
 const RECONNECT_BOUND: Duration = Duration::from_secs(5);
 const DEPLOYED_NODES_MAX: usize = 4;
 
+/// Starts the first nodes in any order. Some must wait for the others.
+pub(super) async fn start_in_any_order(cluster: &Cluster, nodes: &[usize], rng: &mut SmallRng) {
+    let mut nodes = nodes.to_vec();
+    nodes.shuffle(rng);
+    let pause_ms_max = *[0, 0, 500, 8_000].choose(rng).unwrap_or(&0);
+    for node in nodes {
+        pass(cluster, rng.millis(0..=pause_ms_max)).await;
+        start(cluster, node).await;
+    }
+}
+
 /// Restarts or replaces nodes in turn, and waits for readiness in between, as an orchestrator does.
 pub(super) async fn deploy(cluster: &Cluster, rng: &mut SmallRng) {
     let mut nodes = cluster.all_running();
@@ -21,11 +33,26 @@ pub(super) async fn deploy(cluster: &Cluster, rng: &mut SmallRng) {
     await_ready(cluster).await;
     for node in nodes {
         pass(cluster, rng.millis(200..2_500)).await;
+        let lineage = || cluster.engine(node)?.configuration().map(|known| known.lineage());
+        let before = lineage();
         let exit = if rng.random_ratio(1, 4) { cluster.leave(node).await } else { cluster.stop(node).await };
         check_exit(cluster, node, &exit);
         pass(cluster, rng.millis(0..1_000)).await;
-        start(cluster, node).await;
+        // Only a seed of the other nodes can have been started without any.
+        if node < SEEDS && !cluster.running().is_empty() && rng.random() {
+            cluster.check_start(node, cluster.start_alone(node).await);
+        } else {
+            start(cluster, node).await;
+        }
         await_ready(cluster).await;
+        // Nothing waits for a worker, which may have no cluster yet.
+        ensure!(
+            cluster,
+            lineage().zip(before).is_none_or(|(after, before)| after == before),
+            "a node serves only as a part of its cluster",
+            "{}",
+            node_name(node)
+        );
     }
     cluster.exercise(Feature::Deployments);
 }

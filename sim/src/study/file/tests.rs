@@ -79,7 +79,7 @@ fn letter_case_and_line_ends_do_not_matter() {
     );
     let plan = parse("s", &text.to_uppercase().replace('\n', "\r\n"), None).unwrap();
     assert_eq!((plan.duration, &plan.faults[0].nodes), (Duration::from_secs(60), &vec![0, 1]));
-    assert_eq!(plan.nodes[2].settings.max_memory.unwrap().as_u64(), 1_000_000);
+    assert_eq!(plan.nodes[2].settings.max_memory, Some(rumour::internals::MaxMemory::Bytes(1_000_000)));
 }
 
 #[test]

@@ -149,6 +149,7 @@ impl Fleet {
             observer: Some(Arc::new(Recorder::new(number, self.world.trace().clone(), self.record.clone()))),
             seed: Some(self.world.rng(&format!("{name} {starts}")).random()),
             binding: Some(socket.into_binding()),
+            memory: Arc::new(|| Some(crate::cluster::CONTAINER_BYTES)),
         };
         let builder = self.with_seeds(self.builder(number), number, starts);
         let process = SimProcess::new(&self.world, address);

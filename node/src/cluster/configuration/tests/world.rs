@@ -219,7 +219,8 @@ impl World {
 
     pub(super) fn start(&mut self, node: usize) {
         self.starts += 1;
-        let Node { founding, replicas, .. } = self.nodes[node];
+        let Node { ref founding, replicas, .. } = self.nodes[node];
+        let founding = founding.clone();
         let settings = ClusterConfigSettings { founding, replicas, trial: self.trial, ..settings() };
         self.nodes[node].cluster = Some(ClusterConfig::new(member(node, self.starts), settings));
     }

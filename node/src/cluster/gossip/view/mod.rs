@@ -109,12 +109,16 @@ pub(crate) enum ViewEvent {
 
 /// The maximum number of departed incarnations to remember, so that stale gossip does not list them again.
 const DEPARTED_LIMIT: usize = 1024;
+/// The maximum number of stopped peers that are dialed.
+const STOPPED_LIMIT: usize = 8;
 
 /// One node's view of its peers.
 pub(crate) struct MembershipView {
     me: PeerInfo,
     peers: BTreeMap<NodeId, Peer>,
     departed: VecDeque<u64>,
+    /// The stopped peers without seeds. They find their cluster only if it dials them.
+    stopped: VecDeque<PeerInfo>,
     suspicion: Duration,
 }
 
@@ -136,7 +140,7 @@ struct Peer {
 impl MembershipView {
     /// Creates an empty view. `suspicion` is how long a silent peer stays suspect before it is down.
     pub(crate) fn new(me: PeerInfo, suspicion: Duration) -> Self {
-        Self { me, peers: BTreeMap::new(), departed: VecDeque::new(), suspicion }
+        Self { me, peers: BTreeMap::new(), departed: VecDeque::new(), stopped: VecDeque::new(), suspicion }
     }
 
     /// Applies a gossip snapshot. Call this at least once a second, because it also advances the suspicion
@@ -202,9 +206,16 @@ impl MembershipView {
 
     /// Dismisses a peer if its incarnation is among those that an operator has declared dead.
     pub(crate) fn forget(&mut self, node: &NodeId, incarnations: &BTreeSet<u64>) -> Vec<ViewEvent> {
+        self.stopped.retain(|info| info.node != *node);
         let listed = self.peers.get(node).map(|peer| peer.info.clone());
         let meant = listed.filter(|info| incarnations.contains(&info.incarnation));
         meant.map_or_default(|info| self.dismiss(&info))
+    }
+
+    /// Counts a stopping peer as [unconnected](Self::unconnected) until it has restarted or is forgotten.
+    pub(crate) fn await_return(&mut self, info: &PeerInfo) {
+        self.stopped.push_front(info.clone());
+        self.stopped.truncate(STOPPED_LIMIT);
     }
 
     /// Removes a peer from the view, and ignores further gossip about this incarnation.
@@ -268,7 +279,7 @@ impl MembershipView {
     /// Returns the addresses of the peers that should be connected but are not.
     pub(crate) fn unconnected(&self) -> impl Iterator<Item = SocketAddr> {
         let wanted = |peer: &&Peer| !peer.connected && peer.reported < Reported::Stopping;
-        self.peers.values().filter(wanted).map(|peer| peer.info.addr)
+        self.peers.values().filter(wanted).map(|peer| &peer.info).chain(&self.stopped).map(|info| info.addr)
     }
 
     /// Returns whether gossip shows a peer as alive to which this node has had no connection for a while.
@@ -314,6 +325,7 @@ impl MembershipView {
         if known != Some(info.incarnation) {
             events.push(ViewEvent::Joined { node: info.node.clone(), replaces: known });
             self.peers.remove(&info.node);
+            self.stopped.retain(|stopped| stopped.node != info.node && stopped.addr != info.addr);
         }
         self.peers.entry(info.node.clone()).or_insert_with(|| Peer::new(info.clone(), reported))
     }

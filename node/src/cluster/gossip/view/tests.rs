@@ -91,6 +91,22 @@ async fn stale_gossip_does_not_relist_a_departed_peer() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn stopped_peer_without_seeds_is_dialed_until_it_returns() {
+    for dialed in [1, 0] {
+        let (mut view, t0) = (view(), Instant::now());
+        view.connected(&info("b", 2), t0);
+        view.reported(&info("b", 2), Reported::Leaving, t0);
+        if dialed > 0 {
+            view.await_return(&info("b", 2));
+        }
+        view.disconnected(&info("b", 2), t0);
+        assert_eq!(view.unconnected().count(), dialed);
+        view.connected(&info("b", 3), t0 + SECOND);
+        assert_eq!(view.unconnected().count(), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn duplicate_name_is_reported_only_for_a_live_node() {
     let (mut view, t0) = (view(), Instant::now());
     assert_eq!(view.observe(&[seen("me", 7, false), seen("me", 1, true)], t0), []);

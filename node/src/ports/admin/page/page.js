@@ -791,6 +791,10 @@ async function inspect(form) {
   const query = new URLSearchParams([...form].map(([name, value]) => [name, String(value)]));
   const response = await get(`inspect?${query}`, AbortSignal.timeout(POLL_LIMIT_MS));
   if (response.ok) return comparison(await response.json());
+  if (response.status === 401) {
+    clearTimeout(page.timer);
+    lock("A look-up needs a token.");
+  }
   const reason = (await response.text()).trim().slice(0, 300) || `HTTP ${response.status}`;
   return [html("p", {}, "The look-up failed: ", ...prose(sentence(reason)))];
 }

@@ -177,6 +177,17 @@ impl Users {
         self.0.by_name.lock().values().any(|user| user.is_on && user.is_open)
     }
 
+    /// Returns whether a client is logged in without doing anything.
+    pub(crate) fn is_default_open(&self) -> bool {
+        let user = self.default_user();
+        user.is_on && user.is_open
+    }
+
+    /// Returns whether a client needs a password for anything.
+    pub(crate) fn protects_anything(&self) -> bool {
+        !self.0.by_name.lock().values().any(|user| user.is_on && user.is_open && user.allows_all())
+    }
+
     /// Creates or changes a user, applying either all rules or none. The error is the text of the reply.
     pub(crate) fn set(&self, name: &[u8], rules: &[&[u8]]) -> Result<(), String> {
         let name = name_of(name)?;

@@ -24,7 +24,12 @@ const ACL: &[Command] = &[
         .doc(GROUP, "6.0.0", cost::COMMANDS, "Lists the permission categories, or the commands in one.")
         .introspects(acl::categories),
     Command::new("acl|deluser", -3, ADMIN | ANYWHERE, 0)
-        .doc(GROUP, "6.0.0", cost::USERS, "Deletes users and disconnects their clients.")
+        .doc(
+            GROUP,
+            "6.0.0",
+            cost::USERS,
+            "Deletes users and disconnects their clients; refused in a cluster.",
+        )
         .run(acl::delete_users),
     Command::new("acl|genpass", -2, ANYWHERE, 0)
         .doc(GROUP, "6.0.0", cost::CONSTANT, "Returns a random password.")
@@ -46,7 +51,12 @@ const ACL: &[Command] = &[
         .doc(GROUP, "6.0.0", cost::USERS, "Writes all users to the users file.")
         .run(acl::save),
     Command::new("acl|setuser", -3, ADMIN | ANYWHERE | CONFIDENTIAL, 0)
-        .doc(GROUP, "6.0.0", cost::RULES, "Applies rules to a user, creating it if needed.")
+        .doc(
+            GROUP,
+            "6.0.0",
+            cost::RULES,
+            "Applies rules to a user, creating it if needed; refused in a cluster.",
+        )
         .run(acl::set_user),
     Command::new("acl|users", 2, ADMIN | ANYWHERE, 0)
         .doc(GROUP, "6.0.0", cost::USERS, "Lists the user names.")

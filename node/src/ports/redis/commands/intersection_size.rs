@@ -14,7 +14,8 @@ const TRIAL_READS_LIMIT: usize = 128;
 ///
 /// Only one key can be read at a time, so the smallest set is copied in growing pages until the limit is reached.
 pub(crate) fn intersection_size(engine: &Engine, mut sets: Vec<(usize, &[u8])>, limit: usize) -> usize {
-    sets.sort_by_key(|(members, _)| *members);
+    sets.sort_unstable();
+    sets.dedup();
     let Some(((_, smallest), others)) = sets.split_first() else { return 0 };
     let mut size = 0;
     let mut cursor = 0;

@@ -131,14 +131,26 @@ pub struct ScriptLimits {
     pub time: Duration,
     /// The number of loop iterations and calls. Default 50 million.
     pub steps: NonZeroU64,
-    /// The memory, including uncollected garbage. Less than 4 MiB counts as 4 MiB. Default 64 MiB.
+    /// The memory, including uncollected garbage. Less than 4 MiB counts as 4 MiB. The default of 64 MiB stands for a
+    /// sixteenth of the container or machine if that is less, and for at least 16 MiB.
     pub memory_bytes: usize,
+    /// Whether a setting has named the memory, which then stands for itself even if it equals the default.
+    #[serde(skip)]
+    pub(crate) is_memory_named: bool,
 }
 
 impl Default for ScriptLimits {
     fn default() -> Self {
         const STEPS: NonZeroU64 = NonZeroU64::new(50_000_000).expect("it is not zero");
-        Self { time: Duration::from_secs(5), steps: STEPS, memory_bytes: 64 << 20 }
+        Self { time: Duration::from_secs(5), steps: STEPS, memory_bytes: 64 << 20, is_memory_named: false }
+    }
+}
+
+impl ScriptLimits {
+    /// Returns the memory, unless it is left to the node.
+    pub(crate) fn chosen_memory(&self) -> Option<usize> {
+        (self.is_memory_named || self.memory_bytes != Self::default().memory_bytes)
+            .then_some(self.memory_bytes)
     }
 }
 

@@ -21,8 +21,8 @@ pub struct RedisConfig {
     /// clients learn it from any node. `None` advertises the listen address or, if that is a wildcard, the IP
     /// address that other members use.
     pub advertise: Option<RedisAddr>,
-    /// The password that clients must send with `AUTH` or `HELLO`. With `None`, every client that can connect
-    /// is served.
+    /// The password that clients must send with `AUTH` or `HELLO`. With `None`, only clients on loopback
+    /// are served, unless [protected mode](super::RedisDoor::protected_mode) is off.
     pub password: Option<Password>,
     /// The maximum number of open connections. Further connections receive an error and are closed. One IP
     /// address may use at most nine tenths of them.

@@ -4,7 +4,7 @@ use super::executor::Executor;
 use super::strong;
 use super::transaction::Queued;
 use crate::engine::Engine;
-use crate::ports::redis::command::Control;
+use crate::ports::redis::command::{Control, flag};
 use crate::ports::redis::protocol::{Args, CommandResult, Reply};
 use crate::ports::redis::server_state::TransactionDetails;
 use crate::ports::redis::session::ReplyMode;
@@ -76,6 +76,9 @@ impl Executor {
             // The user's permissions may have changed since the command was queued.
             self.check_user(queued.command, queued.args.args())?;
             self.check_loading(queued.command)?;
+            if queued.command.has(flag::DENYOOM) {
+                self.session.engine.check_overdraft()?;
+            }
             self.run(queued.command, queued.args.args(), reply)
         });
         self.stats.error(error.as_deref());

@@ -16,7 +16,7 @@ use crate::engine::{Engine, Intent, PinGuard};
 use crate::ports::redis::command::{Action, Command, Control, Keys, flag};
 use crate::ports::redis::command_table::{COMMANDS, CommandFinder};
 use crate::ports::redis::protocol::{
-    Args, BufferShare, CommandError, CommandResult, Overflow, Reply, UNCOUNTED_BYTES,
+    Args, BufferShare, CommandError, CommandResult, Overflow, REPLY_BYTES_LIMIT, Reply, UNCOUNTED_BYTES,
 };
 use crate::ports::redis::server_state::{Client, RedisStats, ServerState};
 use crate::ports::redis::session::Session;
@@ -75,10 +75,23 @@ impl Executor {
                     needs_recall = true;
                     return Err(CacheError::Evicted.into());
                 }
+                // A reply that the buffers cannot hold must not be built. A client must learn the outcome of a write.
+                let room = self.session.server.buffer_budget.capacity();
+                let is_cramped = room < REPLY_BYTES_LIMIT
+                    && (command.has(flag::READONLY)
+                        || matches!(command.action, Some(Action::Introspection(_))));
+                if is_cramped {
+                    reply.limit_to(room);
+                }
                 self.dispatch(command, args, reply, guard).inspect_err(|error| {
                     needs_recall = matches!(error, CommandError::Write(CacheError::Evicted))
                         && command.keys == Keys::ONE;
-                })
+                })?;
+                if is_cramped && reply.overflowed() {
+                    self.report_refusal(Overflow::Total);
+                    return Err(CommandError::NoRoomForReply);
+                }
+                Ok(())
             }
             Ok(None) => Ok(()),
             Err(error) => Err(self.refuse(args, error)),

@@ -184,7 +184,7 @@ impl Executor {
     }
 
     fn needs_snapshots(&self, command: &Command, args: Args<'_>) -> bool {
-        // Snapshots are searched one by one, and do not include the keys that a pattern names.
+        // Snapshots are taken under the lock, and do not include the keys that a pattern names.
         args.len() <= MANY_ARGUMENTS
             && self.takes_long(command, args)
             && (command.pattern_option)(args).is_none()

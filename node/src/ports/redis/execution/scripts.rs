@@ -22,10 +22,6 @@ use crate::ports::redis::scripting::{Flags, Host, Script};
 use crate::ports::redis::session::Session;
 use crate::protocols::libraries::{Callee, Function};
 use crate::protocols::scripts::ScriptOrigin;
-use crate::replica::error::CacheError;
-
-/// How far the writes of one script may take the store beyond its memory limit.
-const OVERDRAFT_BYTES: u64 = 64 * 1024 * 1024;
 
 /// What executes the commands of a script.
 pub(super) trait Target {
@@ -178,9 +174,15 @@ impl<T: Target> Calls<'_, T> {
         if self.is_read_only && command.may_write() {
             return Err(other("Write commands are not allowed from read-only scripts."));
         }
+        let buffered = session.outgoing.buffered_bytes();
+        if buffered > 0 && command.may_write() && buffered > session.script_limits().memory_bytes {
+            return Err(other(
+                "the script's messages and notifications take too much memory: send fewer, or raise lua-memory-limit",
+            ));
+        }
         if command.has(flag::DENYOOM) {
             if self.is_admitted || self.has_written {
-                check_overdraft(&session.engine)?;
+                session.engine.check_overdraft()?;
             } else {
                 session.engine.check_memory()?;
             }
@@ -306,21 +308,11 @@ impl Executor {
                     session.engine.services().scripts.find(id).await;
                 }
                 if lacks_functions {
-                    session.engine.services().libraries.spread().await;
+                    session.engine.services().libraries.compare_with_all().await;
                 }
                 Ok(())
             })
         });
         true
-    }
-}
-
-/// Like [`check_memory`](Engine::check_memory), for a script that should not be stopped halfway.
-fn check_overdraft(engine: &Engine) -> Result<(), CacheError> {
-    let memory = engine.replica().store.memory_use();
-    if memory.used_bytes > memory.max_bytes.saturating_add(OVERDRAFT_BYTES) {
-        engine.check_memory()
-    } else {
-        Ok(())
     }
 }

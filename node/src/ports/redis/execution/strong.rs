@@ -13,9 +13,12 @@ use crate::ports::redis::command::{Action, Command, Control, Keys, StrongUse, ca
 use crate::ports::redis::commands::arguments::owned;
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::session::Session;
+use crate::replica::error::CacheError;
 
 /// The maximum number of strong keys that one connection watches.
 const WATCHED_LIMIT: usize = 2048;
+/// How much a transaction or script may write before it is stopped. The lock group accepts much less.
+const SCRATCH_BYTES_LIMIT: u64 = 16 << 20;
 /// A version that no key has. A key keeps it if `WATCH` fails, so that the transaction is not executed.
 const UNKNOWN_VERSION: u64 = u64::MAX;
 
@@ -147,14 +150,18 @@ fn call_all(
     output: &mut BytesMut,
 ) -> CommandResult {
     let mut reply = Reply::new(output, session.protocol);
+    let room = ScratchRoom::of(session);
     let mut call = |Queued { command, args }: &Queued, reply: &mut Reply<'_>| match command.action {
-        Some(Action::Handler(handler)) => handler(session, args.args(), reply),
+        Some(Action::Handler(handler)) => {
+            room.check(session, command)?;
+            handler(session, args.args(), reply)
+        }
         #[cfg(feature = "scripts")]
         Some(Action::Script) => {
             // The writes before a script's error remain, so the error must not prevent the commit.
             reply
                 .nested()
-                .complete(|reply| scripts::eval(&mut OnScratch(session), command, args.args(), reply));
+                .complete(|reply| scripts::eval(&mut OnScratch(session, room), command, args.args(), reply));
             Ok(())
         }
         // `UNWATCH` is the only other command, and `EXEC` has already done its work.
@@ -173,9 +180,30 @@ fn call_all(
     Ok(())
 }
 
+/// The memory up to which the scratch engine accepts writes.
+#[derive(Clone, Copy)]
+struct ScratchRoom(u64);
+
+impl ScratchRoom {
+    fn of(session: &Session) -> Self {
+        Self(Self::used(session) + SCRATCH_BYTES_LIMIT)
+    }
+
+    fn used(session: &Session) -> u64 {
+        session.engine.replica().store.memory_use().used_bytes
+    }
+
+    fn check(self, session: &Session, command: &Command) -> CommandResult {
+        if command.has(flag::DENYOOM) && Self::used(session) > self.0 {
+            return Err(CacheError::OutOfMemory.into());
+        }
+        Ok(())
+    }
+}
+
 /// Executes the commands of a script on the scratch engine, which holds only the declared keys.
 #[cfg(feature = "scripts")]
-struct OnScratch<'a>(&'a mut Session);
+struct OnScratch<'a>(&'a mut Session, ScratchRoom);
 
 #[cfg(feature = "scripts")]
 impl scripts::Target for OnScratch<'_> {
@@ -196,6 +224,7 @@ impl scripts::Target for OnScratch<'_> {
         let publishes = command.has(flag::PUBSUB) && command.may_write();
         match command.action {
             Some(Action::Handler(handler)) if is_supported(command) || publishes => {
+                self.1.check(self.0, command)?;
                 handler(self.0, args, reply)
             }
             _ => Err(CommandError::NotForStrongKeys { command: command.name }),

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use crate::base::lock_order::Mutex;
+
 /// The lowest effective limit. A lower one would refuse ordinary requests.
 const LIMIT_BYTES_MIN: usize = 1024 * 1024;
 /// The size in bytes up to which a buffer does not count against the budget.
@@ -14,15 +16,20 @@ pub(crate) const UNCOUNTED_BYTES: usize = 64 * 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BufferLimits {
-    /// The requests, transactions and unread replies of all clients, without buffers of up to 64 KiB. Default 512 MiB.
+    /// The requests, transactions and unread replies of all clients, without buffers of up to 64 KiB. The default of
+    /// 512 MiB stands for a sixteenth of the container or machine if that is less, and for at least four of the longest values.
     pub total_bytes: usize,
-    /// One client's transaction, and separately the requests that wait until it reads its replies. Default 256 MiB.
+    /// One client's transaction, and separately the requests that wait until it reads its replies. The default of
+    /// 256 MiB stands for half of the total while that has its default too.
     pub query_bytes: usize,
+    /// Whether a setting has named the size, which then stands for itself even if it equals the default.
+    pub(crate) is_total_named: bool,
+    pub(crate) is_query_named: bool,
 }
 
 impl Default for BufferLimits {
     fn default() -> Self {
-        Self { total_bytes: 512 << 20, query_bytes: 256 << 20 }
+        Self { total_bytes: 512 << 20, query_bytes: 256 << 20, is_total_named: false, is_query_named: false }
     }
 }
 
@@ -52,28 +59,59 @@ impl Overflow {
 #[derive(Debug)]
 pub(crate) struct BufferBudget {
     taken: AtomicUsize,
+    /// The limits in effect.
     total_bytes: AtomicUsize,
     query_bytes: AtomicUsize,
+    /// The chosen limits, and the total that the default stands for on this node.
+    chosen: Mutex<(BufferLimits, usize)>,
 }
 
 impl Default for BufferBudget {
     fn default() -> Self {
-        let BufferLimits { total_bytes, query_bytes } = BufferLimits::default();
-        Self { taken: AtomicUsize::new(0), total_bytes: total_bytes.into(), query_bytes: query_bytes.into() }
+        let limits = BufferLimits::default();
+        Self {
+            taken: AtomicUsize::new(0),
+            total_bytes: limits.total_bytes.into(),
+            query_bytes: limits.query_bytes.into(),
+            chosen: Mutex::new((limits, limits.total_bytes)),
+        }
     }
 }
 
 impl BufferBudget {
+    /// Returns the limits in effect.
     pub(crate) fn limits(&self) -> BufferLimits {
         BufferLimits {
             total_bytes: self.total_bytes.load(Relaxed),
             query_bytes: self.query_bytes.load(Relaxed),
+            ..BufferLimits::default()
         }
     }
 
+    /// Returns the limits as they were set.
+    pub(crate) fn chosen_limits(&self) -> BufferLimits {
+        self.chosen.lock().0
+    }
+
     pub(crate) fn set_limits(&self, limits: BufferLimits) {
-        self.total_bytes.store(limits.total_bytes, Relaxed);
-        self.query_bytes.store(limits.query_bytes, Relaxed);
+        self.update(|(chosen, _)| *chosen = limits);
+    }
+
+    /// Sets the total that the default stands for.
+    pub(crate) fn scale_default(&self, bytes: usize) {
+        self.update(|(_, scaled)| *scaled = bytes);
+    }
+
+    fn update(&self, change: impl FnOnce(&mut (BufferLimits, usize))) {
+        let mut state = self.chosen.lock();
+        change(&mut state);
+        let (chosen, scaled) = *state;
+        let default = BufferLimits::default();
+        let has_total = chosen.is_total_named || chosen.total_bytes != default.total_bytes;
+        let has_query = chosen.is_query_named || chosen.query_bytes != default.query_bytes;
+        let default_query = if has_total { default.query_bytes.max(scaled / 2) } else { scaled / 2 };
+        self.total_bytes.store(if has_total { chosen.total_bytes } else { scaled }, Relaxed);
+        self.query_bytes.store(if has_query { chosen.query_bytes } else { default_query }, Relaxed);
     }
 
     /// Returns the size that all buffers together may have.
@@ -149,6 +187,16 @@ impl Drop for BufferShare {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_unset_limits_scale_with_the_memory() {
+        let budget = BufferBudget::default();
+        budget.scale_default(32 << 20);
+        let mebibytes = || [budget.limits().total_bytes >> 20, budget.limits().query_bytes >> 20];
+        assert_eq!(mebibytes(), [32, 16]);
+        budget.set_limits(BufferLimits { is_total_named: true, ..BufferLimits::default() });
+        assert_eq!(mebibytes(), [512, 256]);
+    }
 
     #[test]
     fn total_buffer_memory_is_bounded_and_released() {

@@ -20,6 +20,7 @@ use crate::ports::redis::config::{LogFilter, MasterName, OutputBufferLimit, Redi
 use crate::ports::redis::protocol::{BufferBudget, BufferLimits};
 use crate::ports::redis::server_state::cluster_view::wants_majority;
 use crate::ports::redis::server_state::{IDLE_TIME, RedisStats, SAMPLE_INTERVAL, ServerState, Shutdown};
+use crate::replica::report::status::warnings::buffer_warning;
 
 /// An error that prevented the server from starting. No port is left open.
 #[derive(Debug, thiserror::Error)]
@@ -47,6 +48,7 @@ pub struct RedisDoor {
     covers_all_clients: bool,
     shutdown: Option<mpsc::Sender<Shutdown>>,
     users: Users,
+    is_protected: bool,
     tls: Option<DoorTls>,
     admission: Arc<Admission>,
     log_filter: Option<Arc<dyn LogFilter>>,
@@ -101,6 +103,7 @@ impl RedisDoor {
             covers_all_clients: false,
             shutdown: None,
             users: Users::with_password(config.password.as_ref()),
+            is_protected: true,
             tls: None,
             admission: Admission::new(ClientLimits::new(config.max_clients)),
             log_filter: None,
@@ -126,6 +129,13 @@ impl RedisDoor {
     #[must_use]
     pub fn for_sentinel_users(self, users: Users) -> Self {
         Self { sentinel_users: Some(users), ..self }
+    }
+
+    /// Turns protected mode on or off. It is on by default: a port that needs neither a password nor a client
+    /// certificate serves only clients on loopback.
+    #[must_use]
+    pub fn protected_mode(self, is_protected: bool) -> Self {
+        Self { is_protected, ..self }
     }
 
     /// Requires TLS for all connections.
@@ -208,6 +218,12 @@ impl RedisDoor {
         stop: CancellationToken,
         stats: Arc<RedisStats>,
     ) -> BoxFuture<'static, ()> {
+        // This must precede the first request to the admin port, however the tasks are scheduled.
+        let users = self.users.clone();
+        let tls = self.tls.clone();
+        let needs_secret =
+            move || users.protects_anything() || tls.as_ref().is_some_and(DoorTls::checks_clients);
+        engine.services().clients.add_guard(needs_secret);
         // Boxing keeps the code of all commands in this crate, so it is not compiled again in each program
         // that starts a server.
         Box::pin(self.serve(engine, stop, stats))
@@ -218,12 +234,25 @@ impl RedisDoor {
         let users = self.users.clone();
         let tls = self.tls.clone();
         let admission = Arc::clone(&self.admission);
+        let is_protected = self.is_protected;
         engine.extend_status(common::status_reporter("redis", addr, admission, tls, move || {
-            !users.has_open_user()
+            !users.has_open_user() || is_protected && users.is_default_open()
         }));
+        let replica = Arc::downgrade(engine.replica());
+        let buffers = Arc::clone(&self.buffer_budget);
+        let scripts = Arc::clone(&self.script_limits);
+        let warning = move || {
+            let script_bytes = scripts.lock().chosen_memory();
+            buffer_warning(&replica.upgrade()?.memory_plan(), buffers.capacity(), script_bytes.unwrap_or(0))
+        };
+        if let Some(warning) = warning() {
+            tracing::warn!("{}. {}", warning.cause, warning.action);
+        }
+        engine.extend_status(move |status| status.warnings.extend(warning()));
     }
 
     async fn serve(self, engine: Engine, stop: CancellationToken, stats: Arc<RedisStats>) {
+        self.buffer_budget.scale_default(engine.replica().memory_plan().clients);
         self.show_in_status(&engine);
         tracing::info!(addr = %self.port.addr, "serving Redis clients");
         engine.announce_redis(self.port.addr, self.config.advertise);
@@ -232,6 +261,7 @@ impl RedisDoor {
             limit.apply_to(&server.engine);
         }
         server.users = self.users;
+        server.is_protected = self.is_protected;
         server.admission = self.admission;
         server.log_filter = self.log_filter;
         server.has_sockets = true;
@@ -309,6 +339,7 @@ async fn maintain(server: &ServerState) {
     loop {
         server.sample(tick.tick().await);
         server.load_turns.drop_expired();
+        server.buffer_budget.scale_default(server.engine.replica().memory_plan().clients);
         // The Sentinel port shares the node's limit, which a reload or `CONFIG SET` may have changed.
         server.sentinel.subscribers.set_limits(server.engine.pubsub().subscribers.limits());
         let changes = server.users.changes() + server.sentinel.users.as_ref().map_or(0, Users::changes);

@@ -142,3 +142,51 @@ fn clients_of_port(server: &ServerState, is_sentinel: bool) -> Vec<Arc<Client>> 
     clients.retain(|client| client.update(|details| details.is_sentinel) == is_sentinel);
     clients
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+    use crate::engine::testing::engine_at;
+    use crate::ports::redis::command_table::COMMANDS;
+    use crate::ports::redis::{Password, Users};
+
+    /// Returns the start of the reply to a `PING` from a client that appears to be at `peer`.
+    async fn ping(peer: &str, is_sentinel: bool, change: fn(&mut ServerState)) -> String {
+        let port = Port::bind((Ipv4Addr::LOCALHOST, 0).into(), is_sentinel).await.unwrap();
+        let mut server =
+            ServerState::new(engine_at(1, 1_000_000).engine(), port.addr, Arc::default(), COMMANDS.names());
+        server.admission.set_limits(crate::ports::common::ClientLimits::new(10));
+        change(&mut server);
+        let mut client = TcpStream::connect(port.addr).await.unwrap();
+        let mut connections = JoinSet::new();
+        let stream = port.listener.accept().await.unwrap().0;
+        port.admit(&Arc::new(server), stream, peer.parse().unwrap(), None, &mut connections);
+        client.write_all(b"PING\r\n").await.unwrap();
+        let mut start = [0; 7];
+        client.read_exact(&mut start).await.unwrap();
+        String::from_utf8_lossy(&start).trim().to_owned()
+    }
+
+    #[tokio::test]
+    async fn port_without_credentials_serves_only_loopback() {
+        const REMOTE: &str = "192.0.2.1:9";
+        for is_sentinel in [false, true] {
+            assert_eq!(ping(REMOTE, is_sentinel, |_| {}).await, "-DENIED");
+            assert_eq!(ping("[::ffff:127.0.0.2]:9", is_sentinel, |_| {}).await, "+PONG");
+            assert_eq!(ping(REMOTE, is_sentinel, |server| server.is_protected = false).await, "+PONG");
+            let with_password =
+                |server: &mut ServerState| server.users.set_password(&Password::new("secret"));
+            assert_eq!(ping(REMOTE, is_sentinel, with_password).await, "-NOAUTH");
+            let open_sentinel =
+                |server: &mut ServerState| server.sentinel.users = Some(Users::with_password(None));
+            assert_eq!(
+                ping(REMOTE, is_sentinel, open_sentinel).await,
+                if is_sentinel { "+PONG" } else { "-DENIED" }
+            );
+        }
+    }
+}

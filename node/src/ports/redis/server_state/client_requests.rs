@@ -1,6 +1,8 @@
 //! Applies `CLIENT LIST`, `CLIENT KILL` and `CLIENT UNBLOCK` to the clients of this server, whichever node has
 //! received the command.
 
+use std::collections::BTreeSet;
+
 use tokio::time::Instant;
 
 use super::{Client, ServerState, Unblock};
@@ -24,7 +26,9 @@ impl ClientPort for ServerState {
     fn apply(&self, request: &ClientRequest) -> ClientReply {
         let (candidates, filters) = match &request.filters[..] {
             [ClientFilter::Ids(ids), rest @ ..] => {
-                (Vec::from_iter(ids.iter().filter_map(|id| self.clients.get(*id))), rest)
+                let mut seen = BTreeSet::new();
+                let listed = ids.iter().filter_map(|id| self.clients.get(*id));
+                (Vec::from_iter(listed.filter(|client| seen.insert(client.id))), rest)
             }
             filters => (self.clients.list(), filters),
         };

@@ -70,6 +70,8 @@ pub enum Shutdown {
 pub(crate) struct ServerState {
     pub(crate) engine: Engine,
     pub(crate) users: Users,
+    /// Whether only local clients are served while no credentials are needed.
+    pub(crate) is_protected: bool,
     pub(crate) denials: Mutex<DenialLog>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) log_filter: Option<Arc<dyn LogFilter>>,
@@ -118,11 +120,14 @@ impl ServerState {
         stats: Arc<RedisStats>,
         commands: impl Iterator<Item = &'static str>,
     ) -> Self {
+        let buffer_budget = BufferBudget::default();
+        buffer_budget.scale_default(engine.replica().memory_plan().clients);
         Self {
             execution_lock: engine.execution_lock(),
             clients: Clients::new(engine.incarnation(), local_addr),
             engine,
             users: Users::with_password(None),
+            is_protected: true,
             denials: Mutex::default(),
             admission: Admission::new(ClientLimits::new(0)),
             log_filter: None,
@@ -141,7 +146,7 @@ impl ServerState {
             command_stats: CommandStats::new(commands),
             batch_turns: BatchTurns::default(),
             load_turns: ClientLoadLeases::default(),
-            buffer_budget: Arc::default(),
+            buffer_budget: Arc::new(buffer_budget),
             rng: Mutex::new(rand::make_rng()),
             #[cfg(feature = "scripts")]
             interpreter: Mutex::default(),
@@ -194,6 +199,16 @@ impl ServerState {
     #[inline]
     pub(crate) fn is_slow(&self, took: Duration) -> bool {
         u64::try_from(self.slow_us.load(Relaxed)).is_ok_and(|slow_us| took >= Duration::from_micros(slow_us))
+    }
+
+    /// Returns whether protected mode refuses a client that has shown no certificate.
+    pub(crate) fn refuses(&self, peer: SocketAddr, is_sentinel: bool) -> bool {
+        // Whoever gives the Sentinel port its own users has decided whether it needs a password.
+        let has_own_users = is_sentinel && self.sentinel.users.is_some();
+        self.is_protected
+            && !peer.ip().to_canonical().is_loopback()
+            && !has_own_users
+            && self.users.is_default_open()
     }
 
     /// Closes the connections of users that were removed or replaced.

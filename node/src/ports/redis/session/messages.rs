@@ -14,6 +14,9 @@ use crate::protocols::pubsub::{
 /// The size of the messages after which they are sent before more are taken.
 pub(super) const PUSHED_BYTES_LIMIT: usize = 256 * 1024;
 
+/// The memory of a waiting message besides its texts.
+const MESSAGE_OVERHEAD_BYTES: usize = 256;
+
 /// What the reply to a command has to do with one of its messages.
 #[derive(Debug, Clone)]
 enum Dependence {
@@ -30,10 +33,22 @@ enum Dependence {
 pub(crate) struct Outgoing {
     /// The messages of the current transaction or script, which must not overtake its later writes.
     buffered: Vec<(PublishedMessage, Dependence)>,
+    buffered_bytes: usize,
     submitted: Vec<(PublishReceipt, Dependence)>,
 }
 
 impl Outgoing {
+    /// Returns the memory of the messages that wait for the end of a script.
+    #[cfg(feature = "scripts")]
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        self.buffered_bytes
+    }
+
+    fn buffer(&mut self, message: PublishedMessage, dependence: Dependence) {
+        self.buffered_bytes += MESSAGE_OVERHEAD_BYTES + message.channel.len() + message.payload.len();
+        self.buffered.push((message, dependence));
+    }
+
     /// Returns whether the replies must not be sent before [`Session::settle_messages`].
     #[inline]
     pub(crate) fn is_awaited(&self) -> bool {
@@ -60,6 +75,7 @@ impl Outgoing {
     /// Drops the messages of an attempt that had no effect.
     pub(crate) fn discard(&mut self) {
         self.buffered.clear();
+        self.buffered_bytes = 0;
     }
 
     /// Notes that the output after `len` bytes was replaced.
@@ -77,7 +93,7 @@ impl Session {
         if self.in_transaction {
             reply.count(pubsub.subscribers.count_receivers(&message));
             let counts = Dependence::Counts(start..reply.position());
-            self.outgoing.buffered.push((message, if self.in_script { Dependence::Waits } else { counts }));
+            self.outgoing.buffer(message, if self.in_script { Dependence::Waits } else { counts });
             return;
         }
         match pubsub.submit(message) {
@@ -88,16 +104,17 @@ impl Session {
 
     /// Buffers a keyspace notification.
     pub(crate) fn notify(&mut self, message: PublishedMessage) {
-        self.outgoing.buffered.push((message, Dependence::None));
+        self.outgoing.buffer(message, Dependence::None);
     }
 
     /// Publishes the buffered messages, unless a transaction or a script is still running.
     pub(crate) fn send_messages(&mut self) {
-        let Outgoing { buffered, submitted } = &mut self.outgoing;
+        let Outgoing { buffered, buffered_bytes, submitted } = &mut self.outgoing;
         let pubsub = self.server.engine.pubsub();
         if self.in_transaction {
             return;
         }
+        *buffered_bytes = 0;
         for (message, dependence) in buffered.drain(..) {
             match (pubsub.submit(message), dependence) {
                 (PublishReceipt::Delivered(_), _) => {}

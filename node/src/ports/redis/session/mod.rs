@@ -227,7 +227,11 @@ impl Session {
     }
 
     pub(crate) fn script_limits(&self) -> ScriptLimits {
-        self.forwarded_limits.unwrap_or_else(|| *self.server.script_limits.lock())
+        let mut limits = self.forwarded_limits.unwrap_or_else(|| *self.server.script_limits.lock());
+        if limits.chosen_memory().is_none() {
+            limits.memory_bytes = self.engine.replica().store.command_bytes();
+        }
+        limits
     }
 
     pub(crate) fn select(&mut self, database: u8) {

@@ -135,7 +135,7 @@ impl ReadService {
         let began = Instant::now();
         let expected = began + 3 * longest_rtt(peers);
         while !pending.is_empty() {
-            let may_lack_keys = self.replica.store.may_any_evict() || !page.is_covered();
+            let may_lack_keys = self.replica.store.has_evicted_keys() || !page.is_covered();
             let deadline = expected + if may_lack_keys { REPLY_TIMEOUT } else { QUICK_TIMEOUT };
             let next = select_all(pending.iter_mut().map(|(_, request)| request));
             let Ok((listing, index, _)) = timeout_at(deadline, next).await else { break };

@@ -65,6 +65,8 @@ struct PeerQueues {
     /// The number of callers that need every foreign write to be stored.
     requiring_copies: usize,
     created: u32,
+    /// The memory for all queues together, if it is limited.
+    bytes_limit: Option<usize>,
 }
 
 /// One peer's outbox with the signal for its link.
@@ -160,6 +162,13 @@ impl Fanout {
             whole_entry_bytes,
             counters,
         }
+    }
+
+    /// Sets the memory that all queues share equally.
+    pub(crate) fn limit_bytes(&self, bytes: usize) {
+        let mut queues = self.queues.write();
+        queues.bytes_limit = Some(bytes);
+        queues.share_memory();
     }
 
     /// Returns the size of the largest entry that a message carries whole. Larger entries reach a peer only
@@ -412,6 +421,7 @@ impl PeerQueues {
 
     /// Returns the queue of `peer`, which is created if it has none.
     fn add(&mut self, peer: &NodeId, keys_limit: usize) -> Arc<PeerQueue> {
+        let is_new = !self.by_node.contains_key(peer);
         let queue = self.by_node.entry(peer.clone()).or_insert_with(|| {
             self.created += 1;
             Arc::new(PeerQueue {
@@ -423,7 +433,18 @@ impl PeerQueues {
                 is_lite: AtomicBool::new(false),
             })
         });
-        queue.clone()
+        let queue = queue.clone();
+        if is_new {
+            self.share_memory();
+        }
+        queue
+    }
+
+    fn share_memory(&self) {
+        let Some(bytes) = self.bytes_limit else { return };
+        // The queue of a lite node holds only the names of large keys.
+        let share = bytes / self.of_owners().count().max(1);
+        self.by_node.values().for_each(|queue| queue.outbox.lock().limit_bytes(share));
     }
 
     /// Returns the queues of the peers that are not lite.

@@ -33,10 +33,8 @@ use units::OutboxUnits;
 
 /// The maximum size of a log. Beyond it, as beyond the limit of keys, changes are left to sync.
 const BYTES_LIMIT: usize = if cfg!(test) { 4 } else { 64 } * 1024 * 1024;
-/// The size above which all changes are logged by key, so that a few busy keys never fill a log.
-const PAYLOADS_BYTES_LIMIT: usize = BYTES_LIMIT / 4 * 3;
-/// The size of the shared entries above which patches are logged by key, so that deltas of collections still have room.
-const PATCHES_BYTES_LIMIT: usize = PAYLOADS_BYTES_LIMIT / 2;
+/// The lowest limit of a log. It holds many frames.
+const BYTES_LIMIT_MIN: usize = 2 * 1024 * 1024;
 
 /// One peer's log. This is plain state, driven by the task that owns the link.
 ///
@@ -50,6 +48,7 @@ pub(crate) struct Outbox {
     keys: KeyIndex,
     whole: WholeKeys,
     keys_limit: usize,
+    bytes_limit: usize,
     frames: VecDeque<Flight>,
     /// For each frame with keys that were logged again: its start, and the offset at which the peer has them.
     gaps: Vec<Range<u64>>,
@@ -139,7 +138,17 @@ impl Priority {
 impl Outbox {
     /// `keys_limit` bounds the number of different keys in the log.
     pub(crate) fn new(keys_limit: usize) -> Self {
-        Self { keys_limit, ..Self::default() }
+        Self { keys_limit, bytes_limit: BYTES_LIMIT, ..Self::default() }
+    }
+
+    /// Limits the log to its share of a small node's memory.
+    pub(super) fn limit_bytes(&mut self, bytes: usize) {
+        self.bytes_limit = bytes.clamp(BYTES_LIMIT_MIN, BYTES_LIMIT);
+    }
+
+    /// Returns the size above which all changes are logged by key, so that a few busy keys never fill the log.
+    fn payloads_bytes_limit(&self) -> usize {
+        self.bytes_limit / 4 * 3
     }
 
     /// Logs a change. Returns the offset of the record that will deliver it, or `None` if it is left to sync. If it
@@ -147,9 +156,10 @@ impl Outbox {
     #[inline]
     pub(super) fn push(&mut self, pending: Pending<'_>, priority: Priority, follows: bool) -> Option<u64> {
         let is_patch = pending.shared.is_some_and(|shared| shared.entry.is_patch());
-        let fits = self.log.bytes() + pending.weight() <= PAYLOADS_BYTES_LIMIT
+        // Patches get half of the room, so that the deltas of collections still have some.
+        let fits = self.log.bytes() + pending.weight() <= self.payloads_bytes_limit()
             && pending.form() != PayloadForm::Key
-            && (!is_patch || self.log.shared_bytes() + pending.weight() <= PATCHES_BYTES_LIMIT);
+            && (!is_patch || self.log.shared_bytes() + pending.weight() <= self.payloads_bytes_limit() / 2);
         if fits && self.linked.is_some() && self.refused.is_empty() && self.log.records() < self.keys_limit {
             return Some(self.log.append(pending, follows));
         }
@@ -199,7 +209,7 @@ impl Outbox {
     }
 
     fn has_room(&mut self, key: &[u8], keys_limit: usize) -> bool {
-        self.log.bytes() + self.refused_bytes + key.len() <= BYTES_LIMIT
+        self.log.bytes() + self.refused_bytes + key.len() <= self.bytes_limit
             && (self.log.records() + self.refused.len() < keys_limit
                 || self.len() < keys_limit
                 || self.holds(key))

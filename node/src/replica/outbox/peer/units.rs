@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use rumour_crdt::Stamp;
 
-use super::{Outbox, PAYLOADS_BYTES_LIMIT, Priority};
+use super::{Outbox, Priority};
 use crate::replica::config::HANDED_KEYS_LIMIT;
 use crate::replica::outbox::log::Pending;
 
@@ -61,7 +61,7 @@ impl Outbox {
 
     /// Logs the attachment of the changes just pushed, unless the peer is disconnected or far behind.
     pub(in crate::replica::outbox) fn push_attachment(&mut self, pending: Pending<'_>, follows: bool) {
-        if self.linked.is_some() && self.log.bytes() + pending.weight() <= PAYLOADS_BYTES_LIMIT {
+        if self.linked.is_some() && self.log.bytes() + pending.weight() <= self.payloads_bytes_limit() {
             self.log.append(pending, follows);
         }
     }

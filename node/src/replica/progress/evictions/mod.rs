@@ -20,6 +20,7 @@ use super::evidence::OwnerKnowledge;
 use crate::cluster::slot_set::SlotSet;
 use debts::{Debt, Handover};
 use doubt::{Doubt, OwnerCopy};
+use evicted_write::EvictedWrite;
 use recent::{RecentEvictions, Review};
 
 /// Which owners may lack a write that this node has evicted?
@@ -102,6 +103,24 @@ impl Progress {
         let before = debts.additions();
         recent.review(&mut Review { confirmations, debts, clock, due, writers });
         debts.additions() - before
+    }
+
+    /// Notes a removed write for the owners that may lack it. They are owed its purge only if eviction begins.
+    pub(crate) fn defer_debts(&self, slot: u16, hash: u64, writer: ActorId, write: &EvictedWrite) {
+        let OwnerKnowledge { confirmations, debts } = &mut *self.owners.lock();
+        for owner in confirmations.lacking(slot, writer, write.time) {
+            debts.defer(owner, slot, hash, writer, write);
+        }
+    }
+
+    pub(crate) fn has_deferred_debts(&self) -> bool {
+        self.owners.lock().debts.has_deferred()
+    }
+
+    /// Turns the deferred debts into debts. Returns the slots and the latest write of each.
+    pub(crate) fn adopt_deferred_debts(&self, clock: Hlc) -> Vec<(SlotSet, Hlc)> {
+        let OwnerKnowledge { confirmations, debts } = &mut *self.owners.lock();
+        debts.adopt_deferred(clock.max(confirmations.updated()))
     }
 
     /// Handles a connected owner. If both nodes had run for a while before this one knew the owner, as behind a

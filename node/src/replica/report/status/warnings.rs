@@ -1,14 +1,12 @@
 //! Warnings about one node that need an operator's attention, with suggested fixes.
 
-use std::sync::LazyLock;
-
 use serde::{Deserialize, Serialize};
 
 use super::Status;
 use super::routing::listed;
 use crate::base::advice::{ROLLING_RESTART, bring_back};
 use crate::base::certificate::NOTICE_MS;
-use crate::base::process;
+use crate::base::memory_plan::MemoryPlan;
 use crate::cluster::configuration::{ClusterConfig, FullReplicationObstacle};
 use crate::cluster::lock_group::{LockStatus, STATE_BYTES_LIMIT};
 
@@ -16,8 +14,6 @@ use crate::cluster::lock_group::{LockStatus, STATE_BYTES_LIMIT};
 const SOURCE_WAIT_MS: u64 = 60_000;
 /// The lock group counts as unavailable after this time, which is longer than an election.
 const LEADERLESS_MS: u64 = 5_000;
-/// The share of memory to recommend for entries. Buffers, queues and fragmentation need the rest.
-const MEMORY_PERCENT: u64 = 60;
 
 /// A problem that needs an operator's attention.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,25 +53,38 @@ pub(crate) fn broken_link() -> Warning {
     )
 }
 
-/// Returns the warning for a node without a memory limit. It reads the cgroup only once, because the status
-/// is built often.
-#[must_use]
-pub fn no_memory_limit() -> Warning {
-    static CGROUP_BYTES: LazyLock<Option<u64>> = LazyLock::new(process::cgroup_memory_bytes);
-    no_memory_limit_within(*CGROUP_BYTES)
+/// Returns the warning for a node whose settings may get it killed.
+pub(crate) fn memory_warning(plan: &MemoryPlan, owns_nothing: bool) -> Option<Warning> {
+    if plan.entries.is_none() && !owns_nothing {
+        return Some(Warning::new(
+            "the cache has no memory limit, so it never evicts and can grow until it is killed",
+            "Set --max-memory to a size such as 512mb, or remove a setting of 0.",
+        ));
+    }
+    let available = plan.available.filter(|_| !plan.fits())?;
+    Some(Warning::new(
+        format!(
+            "a full cache and its buffers need more than the {} MiB that the node has, so it may be killed",
+            available >> 20
+        ),
+        "Lower --max-memory, --near-memory and --max-value-size, remove them to use the defaults, or give the node more memory.",
+    ))
 }
 
-fn no_memory_limit_within(cgroup_bytes: Option<u64>) -> Warning {
-    let action = match cgroup_bytes.map(|bytes| bytes >> 20) {
-        Some(mib) => format!(
-            "Set --max-memory {}mib, which is {MEMORY_PERCENT} % of the {mib} MiB that this cgroup allows.",
-            (mib * MEMORY_PERCENT / 100).max(1)
-        ),
-        None => {
-            format!("Set --max-memory to a size, or to a share of the machine such as {MEMORY_PERCENT}%.")
-        }
-    };
-    Warning::new("the cache has no memory limit, so it never evicts and can grow until it is killed", action)
+/// Returns the warning for chosen limits of the clients' buffers or of scripts that do not fit beside the entries.
+#[cfg(feature = "redis")]
+pub(crate) fn buffer_warning(plan: &MemoryPlan, client_bytes: usize, script_bytes: usize) -> Option<Warning> {
+    let is_raised = client_bytes > plan.clients || script_bytes > plan.command;
+    let spare = plan.available.and(plan.spare)?;
+    (is_raised && client_bytes.saturating_add(script_bytes) as u64 > spare).then(|| {
+        Warning::new(
+            format!(
+                "clients may use more than the {} MiB that a full cache leaves, so the node may be killed",
+                spare >> 20
+            ),
+            "Lower --maxmemory-clients, --lua-memory-limit or --max-memory, or give the node more memory.",
+        )
+    })
 }
 
 impl Status {
@@ -108,9 +117,10 @@ impl Status {
             warnings.push(Warning::new(format!("the certificate of the {door} port {when}"), action));
         }
         let memory = &self.memory;
-        if memory.max_bytes == 0 {
-            warnings.extend((!self.owns_nothing()).then(no_memory_limit));
-        } else if !memory.policy.evicts_any() && memory.used_bytes > memory.max_bytes / 10 * 9 {
+        if memory.max_bytes > 0
+            && !memory.policy.evicts_any()
+            && memory.used_bytes > memory.max_bytes / 10 * 9
+        {
             let action = "Raise --max-memory on all nodes, delete keys or choose another --eviction, or writes \
                           will be refused.";
             warnings.push(Warning::new("memory is over 90 % of its limit", action));
@@ -217,14 +227,7 @@ fn lock_warnings(locks: &LockStatus) -> Vec<Warning> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use crate::replica::error::NotReady;
-
-    #[test]
-    fn warning_suggests_memory_limit_from_cgroup() {
-        assert!(no_memory_limit_within(Some(1 << 30)).action.starts_with("Set --max-memory 614mib,"));
-        assert!(no_memory_limit_within(None).action.ends_with("such as 60%."));
-    }
 
     #[test]
     fn readiness_advises_no_restart_of_a_running_node() {

@@ -30,13 +30,13 @@ impl State {
 }
 
 impl Remover<'_> {
-    /// Handles slots that this node is about to give up. A store that evicts every key records debts instead.
+    /// Handles slots that this node is about to give up. A store that evicts its tombstones records debts instead.
     pub(in crate::replica::state) fn keep_former_slots(&self, given_up: &SlotSet) {
         let may_lack_removals = {
             let watermarks = self.replica.progress().watermarks();
             watermarks.forced() > watermarks.agreed()
         };
-        if may_lack_removals && !given_up.is_empty() && !self.replica.store.evicts_any() {
+        if may_lack_removals && !given_up.is_empty() && !self.replica.store.evicts_tombstones() {
             let former = &mut self.removals.state.lock().former;
             let slots = former.iter().fold(given_up.clone(), |slots, former| &slots | &former.slots);
             self.replica.store.slots.set_former(&slots);

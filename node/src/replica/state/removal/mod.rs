@@ -194,7 +194,8 @@ impl Remover<'_> {
     /// Returns the merged writes that a peer in this cluster and with these settings may adopt.
     pub(crate) fn merged_for(&self, lineage: Option<Lineage>, theirs: Evictable) -> Vec<Layer> {
         let state = self.removals.state.lock();
-        let is_valid = state.coverage.lineage == lineage && theirs.includes(self.replica.evictable());
+        let is_whole = self.replica.store.is_far_from_limit() || theirs.includes(self.replica.evictable());
+        let is_valid = state.coverage.lineage == lineage && is_whole;
         if is_valid { self.replica.progress().merged().layers() } else { Vec::new() }
     }
 

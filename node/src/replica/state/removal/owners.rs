@@ -206,7 +206,8 @@ impl Replica {
     fn confirmed_own_writes(&self, owners: &[ActorId]) -> Vec<(ActorId, Hlc)> {
         let before = Hlc::from_parts(self.clock.send_time().millis().saturating_sub(QUEUEING_MS), 0);
         // Only an eviction can lose a write that one owner has yet to relay to another.
-        let relayed_until = if self.store.may_any_evict() { self.store.floor_time() } else { Hlc::MAX };
+        let may_evict_soon = self.store.may_any_evict() && !self.store.is_far_from_limit();
+        let relayed_until = if may_evict_soon { self.store.floor_time() } else { Hlc::MAX };
         let confirmed = self.fanout.confirmed(before.min(self.logged_until()), relayed_until);
         if self.clock.is_pristine() && !self.fanout.has_logged() && self.is_filling() {
             // This node has nothing of its own yet. No merged state would be confirmed for any owner until it has

@@ -4,13 +4,14 @@
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 use rumour_crdt::reconcile::Position;
-use rumour_crdt::{ActorId, Hlc};
+use rumour_crdt::{ActorId, Hlc, WriteSet};
 
 use super::horizon::LossCause;
 use crate::base::database::{JOURNAL, database_of};
 use crate::cluster::slot_set::SlotSet;
-use crate::replica::progress::{Capacity, MayLack};
+use crate::replica::progress::{Capacity, EvictedWrite, MayLack};
 use crate::replica::store::layout::record::Record;
+use crate::replica::store::layout::shard::Shard;
 use crate::replica::store::{EvictionPolicy, SHARDS, SLOTS_PER_SHARD, Store};
 
 /// The contents of a slot when this node starts to fill it from a peer.
@@ -49,10 +50,10 @@ impl Store {
 
     /// Returns the memory status that this node reports to its peers, except while it is being filled.
     pub(crate) fn capacity(&self) -> Capacity {
-        let may_lack = if self.memory.limit.bytes.is_none() || self.disk().is_some() {
+        let may_lack = if self.memory.limit().is_none() || self.disk().is_some() {
             MayLack::Nothing
         } else {
-            match self.memory.limit.policy {
+            match self.memory.policy {
                 EvictionPolicy::NoEviction => MayLack::Nothing,
                 EvictionPolicy::AllKeysLru | EvictionPolicy::AllKeysLfu => MayLack::AnyKey,
                 EvictionPolicy::VolatileTtl => MayLack::ExpiringKeys,
@@ -86,12 +87,55 @@ impl Store {
         self.has_evicted_keys() || self.memory_use().used_bytes > self.memory.bytes_limit() as u64 / 2
     }
 
+    /// Remembers a dead record that is removed without the absent owners, in a cluster that has evicted nothing. So far
+    /// the key's absence proves its delete. From the first eviction on, only a debt keeps its old copies away.
+    pub(in crate::replica::store) fn defer_debts(
+        &self,
+        shard: &Shard,
+        slot: usize,
+        hash: u64,
+        record: &Record,
+    ) {
+        let stamp = record.stamp(shard.actors());
+        let listed = record
+            .with_writes(shard.actors(), |entry, last| (entry.write_set(), Vec::from_iter(last.of(entry))));
+        let (writes, writers) =
+            listed.unwrap_or_else(|| (WriteSet::of_register(stamp), vec![(stamp.writer(), stamp.time)]));
+        for (writer, time) in writers {
+            self.progress.defer_debts(
+                slot as u16,
+                hash,
+                writer,
+                &EvictedWrite { time, writes: writes.clone() },
+            );
+        }
+    }
+
+    pub(super) fn adopt_deferred_debts(&self, clock: Hlc) {
+        for (slots, until) in self.progress.adopt_deferred_debts(clock) {
+            for slot in slots.iter().map(usize::from).filter(|slot| self.slots.held.contains(*slot)) {
+                self.shard(slot).recent.raise_horizon(slot, until);
+            }
+        }
+    }
+
+    /// Counts the deferred debts as evictions if the store is half full. They then reach the other owners before this
+    /// node evicts, and outlast its restart.
+    pub(crate) fn review_deferred_debts(&self) {
+        if self.memory.used() >= self.memory.bytes_limit() / 2 && self.progress.has_deferred_debts() {
+            self.note_evictions();
+        }
+    }
+
     /// Settles confirmed evictions and turns overdue ones into debts. `due` names an owner that is
     /// immediately owed a purge for all evictions reviewed up to the given time. Returns the writers whose
     /// confirmations are still pending.
     pub(crate) fn review_evictions(&self, clock: Hlc, due: Option<(ActorId, Hlc)>) -> Vec<ActorId> {
         let mut writers = Vec::new();
         let mut owed = 0;
+        if self.has_evicted_keys() {
+            self.adopt_deferred_debts(clock);
+        }
         let shards = if self.memory.has_recent.swap(false, Relaxed) { SHARDS } else { 0 };
         for index in 0..shards {
             let mut shard = self.lock_shard_for_read(index);

@@ -19,8 +19,6 @@ use crate::replica::progress::ANY_WRITER;
 pub(crate) use log_wait::LogWait;
 
 const CHUNK_BYTES: usize = 64 * 1024;
-/// The waiting originals may take an eighth of the memory limit, and at least this much.
-const ORIGINALS_BYTES_MIN: usize = 64 * 1024 * 1024;
 
 /// For each writer, the time of its latest write that has arrived in another way than through its own log.
 pub(crate) type RelayedWrites = Mutex<BTreeMap<ActorId, Hlc>>;
@@ -42,7 +40,7 @@ pub(crate) struct Cut<'a> {
 impl Store {
     /// Makes a cut of `slots`. It copies no key, so its cost does not depend on the data.
     pub(crate) fn cut(&self, slots: &SlotSet) -> Cut<'_> {
-        self.cut_within(slots, ORIGINALS_BYTES_MIN.max(self.memory.bytes_limit() / 8))
+        self.cut_within(slots, self.command_bytes().max(self.memory.bytes_limit() / 8))
     }
 
     /// Makes a cut whose waiting originals may take `bytes_limit`.

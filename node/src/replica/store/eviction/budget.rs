@@ -8,11 +8,12 @@ use arc_swap::ArcSwapOption;
 use rumour_crdt::{Entry, Hlc, Stamp};
 
 use super::growth::Growth;
-use super::memory::MemoryLimit;
+use super::memory::{EvictionPolicy, MemoryLimit};
 use super::moves::Moves;
 use super::newcomers::NewcomerCounts;
 use super::shares::ShareTable;
 use super::state::Victims;
+use crate::base::memory_plan::MemoryPlan;
 use crate::replica::store::disk::DiskTier;
 use crate::replica::store::garbage::GarbageQueue;
 use crate::replica::store::layout::counts::ShardCounts;
@@ -23,6 +24,8 @@ use crate::replica::tracking::Cause;
 const NEARLY_FULL_PERCENT: usize = 97;
 /// The largest overshoot that counts, in percent of the limit. A node under 7/8 of its limit always has room.
 const OVERSHOOT_PERCENT_MAX: usize = 9;
+/// A limit is near from this far below its half, so that a small one always is.
+const NEAR_MARGIN_BYTES: usize = 16 << 20;
 /// Memory overhead of a dead record in its table and in the tombstone queue.
 const DEAD_OVERHEAD_BYTES: usize = 64;
 /// What a dead record may cost beyond that: a table of its own, and the spare capacity of the queue.
@@ -49,7 +52,13 @@ type ValueEndedHook = Box<dyn Fn(&[u8], Cause, Option<(&Entry, Stamp)>) + Send +
 /// The memory limit and the current usage.
 #[derive(Default)]
 pub(in crate::replica::store) struct Memory {
-    pub(in crate::replica::store) limit: MemoryLimit,
+    pub(in crate::replica::store) policy: EvictionPolicy,
+    /// The limit, or `usize::MAX` if the store never has one.
+    limit: AtomicUsize,
+    /// What one command or snapshot may hold besides the entries.
+    command_bytes: AtomicUsize,
+    /// See [`Memory::is_limit_near`].
+    is_limit_near: AtomicBool,
     used: AtomicUsize,
     growth: Growth,
     pub(in crate::replica::store) garbage: GarbageQueue,
@@ -136,12 +145,36 @@ fn follow(total: &AtomicUsize, before: usize, after: usize) {
 
 impl Memory {
     pub(in crate::replica::store) fn new(limit: MemoryLimit, newcomers: Arc<NewcomerCounts>) -> Self {
-        Self {
-            limit,
+        let memory = Self {
+            policy: limit.policy,
+            limit: limit.bytes.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX).into(),
+            command_bytes: MemoryPlan::default().command.into(),
             newcomers,
             unqueued: (0..SHARDS).map(|_| AtomicUsize::new(0)).collect(),
             ..Self::default()
+        };
+        memory.newcomers.is_idle.store(true, Relaxed);
+        memory.check_distance();
+        memory
+    }
+
+    /// Returns whether a limit has ever been near. Until then, writes skip the work that only serves eviction.
+    #[inline]
+    pub(in crate::replica::store) fn is_limit_near(&self) -> bool {
+        self.is_limit_near.load(Relaxed)
+    }
+
+    #[inline]
+    pub(super) fn check_distance(&self) {
+        if !self.is_limit_near() && self.used() + NEAR_MARGIN_BYTES >= self.bytes_limit() / 2 {
+            self.note_limit_near();
         }
+    }
+
+    #[cold]
+    pub(in crate::replica::store) fn note_limit_near(&self) {
+        self.is_limit_near.store(true, Relaxed);
+        self.newcomers.is_idle.store(false, Relaxed);
     }
 
     /// Updates the totals after a change of a shard's counts.
@@ -201,7 +234,11 @@ impl Memory {
     }
 
     pub(in crate::replica::store) fn bytes_limit(&self) -> usize {
-        self.limit.bytes.map_or(usize::MAX, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX))
+        self.limit.load(Relaxed)
+    }
+
+    pub(in crate::replica::store) fn limit(&self) -> Option<u64> {
+        Some(self.bytes_limit()).filter(|bytes| *bytes < usize::MAX).map(|bytes| bytes as u64)
     }
 
     pub(in crate::replica::store) fn dead_bytes(&self) -> usize {
@@ -223,11 +260,7 @@ impl Memory {
 
     /// Returns the keys that may be evicted while state takes `state_bytes`.
     pub(super) fn victims_at(&self, state_bytes: usize) -> Victims {
-        if self.limit.policy.evicts_any() {
-            Victims::under(self.bytes_limit(), state_bytes)
-        } else {
-            Victims::All
-        }
+        if self.policy.evicts_any() { Victims::under(self.bytes_limit(), state_bytes) } else { Victims::All }
     }
 
     /// Returns the keys that may be evicted now.
@@ -274,8 +307,8 @@ impl Store {
     pub(crate) fn memory_use(&self) -> MemoryStatus {
         MemoryStatus {
             used_bytes: self.memory.used.load(Relaxed) as u64,
-            max_bytes: self.memory.limit.bytes.unwrap_or(0),
-            policy: self.memory.limit.policy,
+            max_bytes: self.memory.limit().unwrap_or(0),
+            policy: self.memory.policy,
             evicted: self.memory.evicted.load(Relaxed),
             stubs: self.memory.on_disk.load(Relaxed) as u64,
             stubs_dropped: self.memory.unlisted.load(Relaxed),
@@ -283,6 +316,37 @@ impl Store {
             recalled: 0,
             recalls_failed: 0,
         }
+    }
+
+    /// Returns whether no node has evicted anything, and this one will not soon.
+    pub(crate) fn is_far_from_limit(&self) -> bool {
+        !self.memory.is_limit_near()
+    }
+
+    /// Changes the limit of a store that has one. The next write evicts the excess.
+    pub(crate) fn set_bytes_limit(&self, bytes: u64) {
+        self.memory.limit.store(usize::try_from(bytes).unwrap_or(usize::MAX), Relaxed);
+        self.memory.check_distance();
+    }
+
+    /// Returns the memory that one command or snapshot may hold besides the entries.
+    #[inline]
+    pub(crate) fn command_bytes(&self) -> usize {
+        self.memory.command_bytes.load(Relaxed)
+    }
+
+    pub(crate) fn set_command_bytes(&self, bytes: usize) {
+        self.memory.command_bytes.store(bytes, Relaxed);
+    }
+
+    /// Returns whether the live entries exceed the limit by more than one command may add, even after evicting.
+    #[inline]
+    pub(crate) fn is_overdrawn(&self) -> bool {
+        let is_beyond = || {
+            let live = self.memory.used().saturating_sub(self.memory.dead_cost());
+            live > self.memory.bytes_limit().saturating_add(self.command_bytes())
+        };
+        self.memory.exceeded() && is_beyond() && !self.has_room() && is_beyond()
     }
 
     #[inline]

@@ -27,7 +27,7 @@ impl Evictor<'_> {
     /// about to evict.
     pub(super) fn search_evictable(&self, victims: Victims) -> Search {
         let first = self.memory.hand.load(Relaxed) % SHARDS;
-        let policy = self.memory.limit.policy;
+        let policy = self.memory.policy;
         let limit = self.memory.bytes_limit();
         let mut bytes = 0;
         let mut pinned_bytes = 0;

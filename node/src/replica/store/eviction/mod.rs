@@ -108,20 +108,24 @@ impl Store {
         self.memory.disk.get().map(|disk| &**disk)
     }
 
-    /// Returns whether the store never drops an entry: it evicts nothing and holds every slot.
+    /// Returns whether the store is not about to drop an entry: it is far from evicting, and holds every slot.
     fn keeps_all(&self) -> bool {
-        !self.is_eviction_enabled() && self.slots.held.is_all()
+        !(self.memory.is_limit_near() && self.is_eviction_enabled()) && self.slots.held.is_all()
     }
 
     pub(crate) fn is_eviction_enabled(&self) -> bool {
-        let limit = self.memory.limit;
-        limit.bytes.is_some() && limit.policy != EvictionPolicy::NoEviction
+        self.memory.limit().is_some() && self.memory.policy != EvictionPolicy::NoEviction
             || self.memory.has_shares.load(Relaxed)
     }
 
     /// Whether every key may be evicted, and tombstones too.
     pub(crate) fn evicts_any(&self) -> bool {
-        self.memory.limit.bytes.is_some() && self.memory.limit.policy.evicts_any()
+        self.memory.limit().is_some() && self.memory.policy.evicts_any()
+    }
+
+    /// Whether tombstones are evicted like other keys, instead of waiting for their removal.
+    pub(crate) fn evicts_tombstones(&self) -> bool {
+        self.evicts_any() && self.has_evicted_keys()
     }
 
     /// Marks that a key is about to be changed and queued for peers, until the returned guard is dropped.
@@ -200,6 +204,7 @@ impl Store {
         if self.memory.has_shares.load(Relaxed) {
             self.namespace_limits().trim_overgrown_shares();
         }
+        self.memory.check_distance();
         while self.memory.exceeded() {
             if let Some(room) = self.evictor().free_some() {
                 return room;
@@ -238,7 +243,7 @@ impl Evictor<'_> {
         }
         // A search would lock every shard for each write, and could only shrink the tombstone queues.
         let has_many_dead = self.memory.dead_cost() > limit / 8;
-        if self.memory.limit.policy == EvictionPolicy::NoEviction
+        if self.memory.policy == EvictionPolicy::NoEviction
             && has_many_dead
             && self.store.collector().awaits_removal()
         {

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed};
 
 use super::probation::{Ghost, Probation, Victim};
 use super::victims::BATCH_VICTIMS;
@@ -35,6 +35,8 @@ pub(in crate::replica::store) struct NewcomerCounts {
     /// The total number of arrivals. It wraps around.
     come: AtomicU32,
     pub(in crate::replica::store) probation: Probation,
+    /// Whether the limit is so far that every present newcomer would have left the queue before it is reached.
+    pub(super) is_idle: AtomicBool,
 }
 
 impl NewcomerCounts {
@@ -59,6 +61,10 @@ impl Newcomers {
 
     pub(super) fn probation(&self) -> &Probation {
         &self.counts.probation
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.counts.is_idle.load(Relaxed)
     }
 
     /// Adds a key whose name and value take `bytes`.

@@ -100,7 +100,7 @@ impl Quota {
 impl Evictor<'_> {
     /// Evicts one key or a batch. Returns `false` if it found no candidate.
     pub(super) fn evict_some(&self) -> bool {
-        if self.memory.limit.policy == EvictionPolicy::NoEviction {
+        if self.memory.policy == EvictionPolicy::NoEviction {
             return false;
         }
         let state_bytes = self.memory.state_bytes();
@@ -207,7 +207,7 @@ impl Evictor<'_> {
         let is_forced = unspared.candidates.is_empty();
         let mut batch = if is_forced { spared } else { unspared };
         // The sample is short if few keys may be evicted. Under LFU, the use counts must have time to fall.
-        let is_lfu = self.memory.limit.policy == EvictionPolicy::AllKeysLfu;
+        let is_lfu = self.memory.policy == EvictionPolicy::AllKeysLfu;
         let records_per_victim = if is_lfu { SINGLE.records } else { BATCH.records / BATCH_VICTIMS };
         while batch.highest_rank > 0 && batch.candidates.len() > looked.div_ceil(records_per_victim) {
             batch.remove_highest();
@@ -294,7 +294,7 @@ impl Evictor<'_> {
         for _ in 0..SHARDS {
             let index = self.memory.hand.fetch_add(1, Relaxed) % SHARDS;
             let mut shard = self.store.lock_shard_for_read(index);
-            let evictable = shard.counts().evictable(self.memory.limit.policy, victims);
+            let evictable = shard.counts().evictable(self.memory.policy, victims);
             if evictable == 0 {
                 continue;
             }
@@ -317,7 +317,7 @@ impl Evictor<'_> {
     /// sampled, so all records must be sampled equally often. A batch spans shards under every policy, or each shard
     /// would lose as many keys whatever their ranks.
     fn shard_sample_size(&self, sampling: Sampling, victims: Victims, evictable: usize) -> usize {
-        if self.memory.limit.policy == EvictionPolicy::AllKeysLfu || sampling == BATCH {
+        if self.memory.policy == EvictionPolicy::AllKeysLfu || sampling == BATCH {
             (evictable * SHARDS * sampling.per_shard).div_ceil(self.memory.count_of(victims).max(1))
         } else {
             sampling.records

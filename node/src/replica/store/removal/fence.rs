@@ -52,9 +52,8 @@ impl Evictable {
 
 impl Store {
     pub(crate) fn evictable(&self, by_namespace: Option<u64>) -> Evictable {
-        let limit = self.memory.limit;
         Evictable {
-            expiring: limit.bytes.is_some() && limit.policy != EvictionPolicy::NoEviction,
+            expiring: self.memory.limit().is_some() && self.memory.policy != EvictionPolicy::NoEviction,
             all: self.evicts_any(),
             by_namespace,
         }

@@ -55,7 +55,15 @@ impl Address {
         Some(format!("{}:{port}", self.host))
     }
 
-    pub(super) fn is_same_socket(&self, other: &Self) -> bool {
+    pub(super) fn has_login(&self) -> bool {
+        !self.login.is_empty()
+    }
+
+    pub(in crate::cli) fn is_on_loopback(&self) -> bool {
+        is_loopback(&self.host)
+    }
+
+    pub(in crate::cli) fn is_same_socket(&self, other: &Self) -> bool {
         self.port == other.port
             && (self.host == other.host || self.host == "localhost" && is_loopback(&other.host))
     }

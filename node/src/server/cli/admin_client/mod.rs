@@ -63,7 +63,7 @@ impl AdminClient {
 
     fn of(
         args: &AdminArgs,
-        Target { address, certificate_file, token_files }: Target,
+        Target { address, certificate_file, token_files, derived_token }: Target,
     ) -> Result<Self, Failure> {
         let authorities = args.admin_ca_file.as_deref().map(tls::read_authorities).transpose()?;
         let identity = args.client.identity()?;
@@ -72,6 +72,8 @@ impl AdminClient {
         let pinned = certificate_file.and_then(|path| tls::read_pinned(&path).ok());
         let tokens = match &args.token_file {
             Some(path) => Some(text_file::read_tokens(path)?),
+            // A login in the URL is meant for a proxy.
+            None if derived_token.is_some() && !address.has_login() => Some(Vec::from_iter(derived_token)),
             None => token_files.iter().find_map(|path| text_file::read_tokens(path).ok()),
         };
         let tls = http::tls_config(&Tls { verifier: pinned.or(authorities), identity })?;

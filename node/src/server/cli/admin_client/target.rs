@@ -3,13 +3,11 @@
 
 use std::path::PathBuf;
 
-use rumour::settings::written::{Source, Written};
-
 use super::AdminArgs;
 use super::address::{Address, is_loopback};
 use crate::cli::Failure;
 use crate::cli::args::RunArgs;
-use crate::cli::output::complain;
+use crate::cli::local_node::{self, variable};
 
 const DEFAULT_PORT: u16 = 7480;
 
@@ -19,12 +17,14 @@ pub(super) struct Target {
     pub(super) certificate_file: Option<PathBuf>,
     /// The local node's token files, the more privileged one first.
     pub(super) token_files: Vec<PathBuf>,
+    /// The token that follows from the local node's key, if that can be read and the node has no other with full access.
+    pub(super) derived_token: Option<String>,
 }
 
 impl Target {
     /// `metrics_suffice` is `true` if the metrics port can also answer the command.
     pub(super) fn of(args: &AdminArgs, metrics_suffice: bool) -> Result<Self, Failure> {
-        let node = node_settings(args.admin.is_none());
+        let node = local_node::settings(args.admin.is_none() && variable("admin").is_none());
         let mut address = match &args.admin {
             Some(given) => parse("--admin or RUMOUR_ADMIN_URL", given)?,
             None => {
@@ -54,6 +54,10 @@ impl Target {
             )));
         }
         let is_local = admin_address(&node).is_ok_and(|own| address.is_same_socket(&own));
+        // The nodes of a cluster share their key, so this token also suits the others on this machine.
+        let derives = is_loopback(&address.host) && !(is_local && node.admin_token_file.is_some());
+        let derived_token =
+            derives.then(|| local_node::derived_tokens(&node).ok()?.into_iter().next()).flatten();
         let node = if is_local { node } else { RunArgs::default() };
         let has_roots = args.admin_ca_file.is_some();
         // A CA file alone does not imply TLS at the default address, because it may be meant for other nodes.
@@ -64,12 +68,13 @@ impl Target {
         Ok(Self {
             certificate_file: node.admin_cert_file.filter(|_| tls && !(has_roots && args.admin.is_some())),
             token_files: token_files.filter(|_| is_loopback(&address.host)).collect(),
+            derived_token,
             address,
         })
     }
 
     fn at(address: Address) -> Self {
-        Self { address, certificate_file: None, token_files: Vec::new() }
+        Self { address, certificate_file: None, token_files: Vec::new(), derived_token: None }
     }
 }
 
@@ -84,36 +89,4 @@ fn parse(origin: &str, text: &str) -> Result<Address, Failure> {
             "{origin}: {without_login:?} is not an address; give one such as cache-1, 127.0.0.1:7480, [::1]:7480 or http://127.0.0.1:7480"
         ))
     })
-}
-
-fn variable(key: &str) -> Option<String> {
-    let value = std::env::var(format!("RUMOUR_{}", key.to_uppercase())).ok()?;
-    // Only a path can begin or end with a space.
-    let is_address = matches!(key, "admin" | "metrics");
-    Some(if is_address { value.trim().to_owned() } else { value }).filter(|value| !value.is_empty())
-}
-
-/// Reads the node's variables and configuration file. A bad file is skipped, because the node may have started before it was edited.
-fn node_settings(are_needed: bool) -> RunArgs {
-    let config =
-        variable("config").map(|path| ("config".to_owned(), (vec![path.into()], Source::Environment)));
-    let file = match Written(config.into_iter().collect()).complete() {
-        Ok(settings) => settings.args,
-        Err(error) => {
-            if are_needed && variable("admin").is_none() {
-                complain(&format!("ignoring the configuration file: {}", error.into_text()));
-            }
-            RunArgs::default()
-        }
-    };
-    let path = |key| variable(key).map(PathBuf::from);
-    RunArgs {
-        admin: variable("admin").or(file.admin),
-        metrics: variable("metrics").or(file.metrics),
-        admin_cert_file: path("admin_cert_file").or(file.admin_cert_file),
-        admin_ca_file: path("admin_ca_file").or(file.admin_ca_file),
-        admin_token_file: path("admin_token_file").or(file.admin_token_file),
-        admin_read_token_file: path("admin_read_token_file").or(file.admin_read_token_file),
-        ..RunArgs::default()
-    }
 }

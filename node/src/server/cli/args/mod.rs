@@ -32,6 +32,8 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Generate a cluster key; all nodes of a cluster use the same one
     Keygen(KeygenArgs),
+    /// Print the token for the admin page of the node in this folder
+    Token(TokenArgs),
     /// Run a node until it receives Ctrl-C or SIGTERM
     Run(Box<RunArgs>),
     /// Run a cluster of several nodes in this process, on loopback, or make its nodes fail
@@ -116,6 +118,13 @@ pub(crate) struct KeygenArgs {
     /// Generate a key that can replace the one in this file while the cluster is running
     #[arg(long, value_name = "FILE")]
     pub(crate) after: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct TokenArgs {
+    /// Derive the token from this cluster key [default: the node's settings, or ./cluster.key]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) key_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]

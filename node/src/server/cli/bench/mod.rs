@@ -79,7 +79,7 @@ pub(super) fn bench(args: &BenchArgs) -> Result<(), Failure> {
         return Err(Failure::usage("--value-size must be at most 64mib, and --time between 1ms and 7days"));
     }
     let requests = load::Requests::new(args)?;
-    let login = args.access.login()?;
+    let login = args.access.login(args.redis.first().map_or("", String::as_str))?;
     args.redis.iter().try_for_each(|addr| source_check::check(addr, &login, args))?;
     let addrs = args.redis.iter().cycle().take(args.connections.get().into());
     let mut connections = addrs.map(|addr| Connection::open(addr, &login)).collect::<Result<Vec<_>, _>>()?;

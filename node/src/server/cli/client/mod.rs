@@ -60,7 +60,7 @@ pub(crate) struct ClientArgs {
 
 impl ClientArgs {
     fn addr(&self) -> String {
-        self.port.map_or_else(|| self.node.redis.clone(), |port| format!("127.0.0.1:{port}"))
+        self.port.map_or_else(|| self.node.addr(), |port| format!("127.0.0.1:{port}"))
     }
 
     fn format(&self) -> Format {

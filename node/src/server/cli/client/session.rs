@@ -26,7 +26,7 @@ pub(super) struct Session {
 impl Session {
     pub(super) fn open(args: &ClientArgs) -> Result<Self, Failure> {
         let addr = args.addr();
-        let login = args.node.access.login()?;
+        let login = args.node.access.login(&addr)?;
         let mut connection = Connection::open(&addr, &login)?;
         let mut state = State::default();
         state.apply(Effect::of(login.auth()), &Value::Okay);

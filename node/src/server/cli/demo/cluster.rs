@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared, join_all};
 use rumour::internals::{Engine, Environment};
+use rumour::internals::{MaxMemory, memory_limit_bytes};
 use rumour::redis::Shutdown;
 use rumour::settings::ports::{AdminSetup, ClientPorts, RedisSetup};
 use rumour::{ClusterKey, NamespaceSettings, Node, NodeError};
@@ -82,26 +83,30 @@ impl Cluster {
 
         let Ports { peers, redis, admin } = self.ports[index];
         let binding = self.network.bind(peers).map_err(|error| super::cannot_listen(peers, &error))?;
+        let nodes = self.ports.len() as u64;
+        let memory = Arc::new(move || Some(memory_limit_bytes()? / nodes));
         let mut node = Node::builder()
+            .limit_memory(MaxMemory::SERVER)
             .name(format!("node-{index}"))
             .cluster("demo")
             .load_by_default()
             .cluster_key(key.clone())
             .namespace(NamespaceSettings::new("locks", "lock:").strong())
             .listen(peers.to_string())
-            .environment(Environment { binding: Some(binding), ..Environment::default() });
+            .environment(Environment { binding: Some(binding), memory, ..Environment::default() });
         for seed in running.keys() {
             node = node.seed(self.ports[*seed].peers.to_string());
         }
         let doors = ClientPorts {
             redis: Some(RedisSetup::at(redis)),
             admin: Some(AdminSetup::at(admin)),
-            metrics: None,
+            ..ClientPorts::default()
         };
         let (shutdown, shutdowns) = mpsc::channel(1);
-        let server =
-            Server::launch(node, doors, |door| door.stopping(shutdown.clone()).logging(self.log.clone()))
-                .await?;
+        let server = Server::launch(node, doors, nodes, |door| {
+            door.stopping(shutdown.clone()).logging(self.log.clone())
+        })
+        .await?;
 
         let engine = server.node.engine();
         let kill = CancellationToken::new();

@@ -23,6 +23,7 @@ const MATCHES: &[(&[&str], &str, Conversion)] = &[
     (&["bind", "port", "tls-port"], "redis", Address),
     (&["cluster-announce-ip", "replica-announce-ip"], "redis_advertise", Manual("a host and a port")),
     (&["requirepass"], "redis_password_file", Manual("a file with the password")),
+    (&["protected-mode"], "protected_mode", Same),
     (&["aclfile"], "redis_users_file", Same),
     (&["user"], "redis_users_file", Manual("a file with these lines")),
     (&["rename-command"], "redis_users_file", Manual("a file with users who may not run the command")),
@@ -45,8 +46,7 @@ const MATCHES: &[(&[&str], &str, Conversion)] = &[
     (&["loglevel"], "log", LogLevel),
 ];
 /// Frequent directives that match no setting, but identify the file.
-const UNMATCHED: [&str; 7] =
-    ["daemonize", "databases", "include", "loadmodule", "logfile", "protected-mode", "unixsocket"];
+const UNMATCHED: [&str; 6] = ["daemonize", "databases", "include", "loadmodule", "logfile", "unixsocket"];
 
 /// The directives of a file in lower case, with their values.
 pub(crate) struct RedisConf(BTreeMap<String, String>);
@@ -101,6 +101,8 @@ impl RedisConf {
     fn value(&self, name: &str) -> Option<&str> {
         let value = self.0.get(name)?.as_str();
         let is_off = match name {
+            // Only `no` differs from the default.
+            "protected-mode" => !value.eq_ignore_ascii_case("no"),
             "port" | "tls-port" | "maxmemory" => value == "0",
             // Redis also needs the CA for its replicas, while the setting makes every client present a certificate.
             "tls-ca-cert-file" => {

@@ -270,7 +270,7 @@ pub(super) async fn probe_foreign_writes(stage: &mut Stage) -> Checked {
     stage.check_members_unchanged(&meter)
 }
 
-/// A node that starts isolated trusts its own clock, which is far ahead. Its peers refuse its changes at first,
+/// A node that founds its own cluster trusts its own clock, which is far ahead. Its peers refuse its changes at first,
 /// and receive them once their timestamps are no longer in the future.
 pub(super) async fn probe_future_stamps(stage: &mut Stage) -> Checked {
     const RULE: &str = "refused changes are sent again";
@@ -281,7 +281,8 @@ pub(super) async fn probe_future_stamps(stage: &mut Stage) -> Checked {
     stage.cache(writer)?.set(tag.clone(), "value").tags([tag]).await?;
     stage.cluster.cut(Cut::BothWays, &[loner], &members);
     stage.cluster.set_clock(loner, AHEAD.as_millis() as i64);
-    stage.start(loner).await?;
+    stage.cluster.check_start(loner, stage.cluster.start_impatient(loner).await);
+    stage.announce_redis(loner)?;
     stage.cluster.wait_until_serving(loner).await;
     let (meter, began, written) = (stage.cluster.meter(), Instant::now(), stage.write_burst(loner, 5, 10)?);
     stage.cache(loner)?.invalidate_tag(tag).await?;

@@ -113,6 +113,10 @@ impl Stage {
 
     pub(super) async fn start(&self, node: usize) -> Checked {
         start(&self.cluster, node).await;
+        self.announce_redis(node)
+    }
+
+    pub(super) fn announce_redis(&self, node: usize) -> Checked {
         self.engine(node)?.announce_redis(SocketAddr::from((Ipv4Addr::UNSPECIFIED, REDIS_PORT)), None);
         Ok(())
     }

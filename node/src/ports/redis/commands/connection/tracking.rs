@@ -91,13 +91,24 @@ impl Options {
 
 /// Fails if a new prefix overlaps a present or another new prefix, that is, if one starts with the other.
 fn check_prefixes(present: &[Bytes], new: &[Bytes]) -> CommandResult {
-    let overlap = |one: &Bytes, other: &Bytes| one.starts_with(other) || other.starts_with(one);
-    for (at, prefix) in new.iter().enumerate() {
-        let existing = present.iter().map(|other| (other, "an existing"));
-        let provided = new[at + 1..].iter().map(|other| (other, "another provided"));
-        if let Some((other, which)) = existing.chain(provided).find(|(other, _)| overlap(prefix, other)) {
-            return Err(CommandError::PrefixesOverlap { prefix: text(prefix), which, other: text(other) });
-        }
+    // Each comes with its position among the new ones. In sorted order, a prefix directly precedes all that extend it.
+    let new = new.iter().enumerate().map(|(at, prefix)| (prefix, Some(at)));
+    let mut all = Vec::from_iter(present.iter().map(|prefix| (prefix, None)).chain(new));
+    all.sort_unstable();
+    let mut shortest: Option<(&Bytes, Option<usize>)> = None;
+    for next in all {
+        let Some(before) = shortest.filter(|(before, _)| next.0.starts_with(before)) else {
+            shortest = Some(next);
+            continue;
+        };
+        let (prefix, which, other) = match (before.1, next.1) {
+            (None, None) => continue,
+            (Some(_), None) => (before.0, "an existing", next.0),
+            (None, Some(_)) => (next.0, "an existing", before.0),
+            (one, other) if one < other => (before.0, "another provided", next.0),
+            _ => (next.0, "another provided", before.0),
+        };
+        return Err(CommandError::PrefixesOverlap { prefix: text(prefix), which, other: text(other) });
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use crate::ports::redis::commands::arguments::{owned, subcommand_syntax, text};
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::rdb::payload::{self, PayloadError};
 use crate::ports::redis::session::Session;
-use crate::protocols::libraries::{Callee, Function, Library, LibraryError, Policy};
+use crate::protocols::libraries::{Callee, Catalog, Function, Library, LibraryError, Policy};
 
 const ENGINE: &str = "LUA";
 
@@ -40,10 +40,10 @@ fn inspect(session: &Session, source: Bytes) -> Result<Library, CommandError> {
     session.server.interpret(|interpreter| interpreter.inspect(source, limits))
 }
 
-/// Returns a future that ends when the connected members have the changes of this node.
-fn spread(session: &Session) -> impl Future<Output = ()> + Send + use<> {
+/// Returns a future that ends when the connected members have a change.
+fn spread(session: &Session, change: Catalog) -> impl Future<Output = ()> + Send + use<> {
     let libraries = session.server.engine.services().libraries.clone();
-    async move { libraries.spread().await }
+    async move { libraries.spread(change).await }
 }
 
 fn add(
@@ -52,8 +52,8 @@ fn add(
     policy: Policy,
     reply: &mut Reply<'_>,
 ) -> CommandResult {
-    session.server.engine.services().libraries.add(libraries, policy)?;
-    let spread = spread(session);
+    let change = session.server.engine.services().libraries.add(libraries, policy)?;
+    let spread = spread(session, change);
     session.confirm_after(spread, reply);
     Ok(())
 }
@@ -66,8 +66,8 @@ pub(crate) fn load(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     let library = inspect(session, owned(args.at(last)))?;
     let name = library.name.clone();
     let policy = if last > 2 { Policy::Replace } else { Policy::Append };
-    session.server.engine.services().libraries.add(vec![library], policy)?;
-    let spread = spread(session);
+    let change = session.server.engine.services().libraries.add(vec![library], policy)?;
+    let spread = spread(session, change);
     if session.in_transaction {
         session.engine.spawn(spread);
         reply.bulk(name);
@@ -84,8 +84,8 @@ pub(crate) fn load(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
 }
 
 pub(crate) fn delete(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    session.server.engine.services().libraries.delete(&String::from_utf8_lossy(args.at(2)))?;
-    let spread = spread(session);
+    let change = session.server.engine.services().libraries.delete(&String::from_utf8_lossy(args.at(2)))?;
+    let spread = spread(session, change);
     session.confirm_after(spread, reply);
     Ok(())
 }

@@ -77,7 +77,7 @@ fn write(
     replace: bool,
 ) -> CommandResult {
     let engine = &session.engine;
-    let mut value = payload::decode(payload, engine.limits().configured).map_err(SerializationError::from)?;
+    let mut value = payload::decode(payload, engine.limits_to_build()).map_err(SerializationError::from)?;
     let now_ms = engine.now_ms();
     let exists = value.drop_expired(now_ms) && expires_at_ms.is_none_or(|at_ms| at_ms > now_ms);
     session.store_result(key, value.elements(), |key| {

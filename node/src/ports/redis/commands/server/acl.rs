@@ -25,10 +25,24 @@ pub(crate) fn categories(table: &CommandTable, args: Args<'_>, reply: &mut Reply
     Ok(())
 }
 
+/// Refuses a change of the users in a cluster. It could not reach a node that is down or starts later, so a revoked
+/// user would still get in there.
+fn check_sole_node(session: &Session) -> CommandResult {
+    if session.engine.members().len() > 1
+        || session.engine.configuration().is_none_or(|it| it.members().len() > 1)
+    {
+        let advice = "the users of a cluster cannot be changed by a command, which would reach only one node: edit the \
+            --redis-users-file of every node, which reloads it within 5 s";
+        return Err(CommandError::Other(advice.to_owned()));
+    }
+    Ok(())
+}
+
 pub(crate) fn delete_users(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     if args.from(2).any(|name| name == DEFAULT_USER.as_bytes()) {
         return Err(CommandError::Other("The 'default' user cannot be removed".to_owned()));
     }
+    check_sole_node(session)?;
     reply.count(args.from(2).filter(|name| session.server.users.remove(name)).count());
     session.refresh_user();
     Ok(())
@@ -111,6 +125,7 @@ pub(crate) fn save(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) ->
 }
 
 pub(crate) fn set_user(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
+    check_sole_node(session)?;
     session.server.users.set(args.at(2), &args.from(3).collect::<Vec<_>>()).map_err(CommandError::Other)?;
     session.refresh_user();
     reply.ok();

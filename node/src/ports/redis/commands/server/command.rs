@@ -20,6 +20,9 @@ pub(crate) fn info(table: &CommandTable, args: Args<'_>, reply: &mut Reply<'_>) 
     }
     reply.array(args.len() - 2);
     for name in args.from(2) {
+        if reply.overflowed() {
+            break;
+        }
         match table.find_by_full_name(name) {
             Some(command) => describe(command, reply),
             None => reply.null(),
@@ -108,6 +111,9 @@ fn statuses(names: &[&str], reply: &mut Reply<'_>) {
 fn document_all(commands: &[&Command], reply: &mut Reply<'_>) {
     reply.map(commands.len());
     for command in commands {
+        if reply.overflowed() {
+            break;
+        }
         let fields = [
             ("summary", command.summary),
             ("since", command.since),

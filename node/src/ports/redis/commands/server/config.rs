@@ -47,6 +47,7 @@ fn settings(session: &Session) -> Vec<(&'static str, String)> {
         ("maxmemory-policy", memory.policy.to_string()),
         ("notify-keyspace-events", session.engine.pubsub().events().to_string()),
         ("port", addr.port().to_string()),
+        ("protected-mode", if session.server.is_protected { "yes" } else { "no" }.into()),
         ("proto-max-bulk-len", sizes.value_bytes.to_string()),
         ("rate", limits.rate.map_or(0, NonZeroU32::get).to_string()),
         ("rate-per-address", limits.rate_per_address.map_or(0, NonZeroU32::get).to_string()),
@@ -77,8 +78,8 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     let mut filter = None;
     let mut events = None;
     let mut output = OutputBufferLimit::of(&session.engine);
-    let mut buffers = server.buffer_budget.limits();
-    let mut scripts = session.script_limits();
+    let mut buffers = server.buffer_budget.chosen_limits();
+    let mut scripts = *server.script_limits.lock();
     for (at, [name, value]) in pairs.iter().enumerate() {
         let wrong = |_| failed(name, "argument couldn't be parsed into an integer");
         let size = || parse_size(value).ok_or_else(|| failed(name, "argument must be a memory value"));
@@ -109,9 +110,18 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
                 scripts.time = Duration::from_millis(value.parse().map_err(wrong)?);
             }
             "lua-step-limit" => scripts.steps = value.parse().map_err(wrong)?,
-            "lua-memory-limit" => scripts.memory_bytes = size()?,
-            "client-query-buffer-limit" => buffers.query_bytes = size()?,
-            "maxmemory-clients" => buffers.total_bytes = size()?,
+            "lua-memory-limit" => {
+                scripts.memory_bytes = size()?;
+                scripts.is_memory_named = true;
+            }
+            "client-query-buffer-limit" => {
+                buffers.query_bytes = size()?;
+                buffers.is_query_named = true;
+            }
+            "maxmemory-clients" => {
+                buffers.total_bytes = size()?;
+                buffers.is_total_named = true;
+            }
             "notify-keyspace-events" => {
                 // The case of the letters matters.
                 let parsed = text(args.at(3 + 2 * at)).parse::<KeyspaceEvents>();

@@ -11,7 +11,7 @@ use rumour_crdt::{Fields, Kind, Member, OwnedName};
 use crate::engine::View;
 use crate::ports::redis::commands::arguments::{integer, limit_option};
 use crate::ports::redis::commands::intersection_size::intersection_size;
-use crate::ports::redis::commands::sets::union_inter_diff::Operation;
+use crate::ports::redis::commands::sets::union_inter_diff::{Operation, subtract};
 use crate::ports::redis::commands::sorted_sets::members::{Scored, replace, write_members};
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_f64};
 use crate::ports::redis::session::Session;
@@ -161,8 +161,8 @@ impl<'a> Request<'a> {
         }
         let mut members = match self.operation {
             Operation::Union => self.union(session),
-            Operation::Intersection => self.filter_members(session, true),
-            Operation::Difference => self.filter_members(session, false),
+            Operation::Intersection => self.intersection(session),
+            Operation::Difference => self.difference(session),
         };
         members.sort_unstable_by(|(a_name, a), (b_name, b)| {
             (a + 0.0).total_cmp(&(b + 0.0)).then_with(|| a_name.cmp(b_name))
@@ -178,9 +178,12 @@ impl<'a> Request<'a> {
         all.into_iter().collect()
     }
 
-    /// Returns the members of the first set that all other sets contain if `wanted` is true, or that none of
-    /// them contains otherwise.
-    fn filter_members(&self, session: &Session, wanted: bool) -> Vec<Scored> {
+    fn difference(&self, session: &Session) -> Vec<Scored> {
+        let Some((first, others)) = self.sources.split_first() else { return Vec::new() };
+        subtract(session, first.scored(session), others.iter().map(|source| source.key), |(name, _)| name)
+    }
+
+    fn intersection(&self, session: &Session) -> Vec<Scored> {
         let Some((first, others)) = self.sources.split_first() else { return Vec::new() };
         let mut left = first.scored(session);
         for source in others {
@@ -189,11 +192,11 @@ impl<'a> Request<'a> {
             }
             session.engine.read(source.key, |view| {
                 left.retain_mut(|(name, sum)| match score(view, name) {
-                    Some(score) if wanted => {
+                    Some(score) => {
                         *sum = self.aggregate.join(*sum, score * source.weight);
                         true
                     }
-                    found => found.is_some() == wanted,
+                    None => false,
                 });
             });
         }

@@ -26,6 +26,13 @@ pub(crate) fn lcs(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
         )));
     }
     let steps = first.len() * second.len().div_ceil(WORD_BITS) + second.len();
+    if (steps - second.len()) * size_of::<u64>()
+        > session.engine.replica().store.command_bytes().saturating_mul(2)
+    {
+        return Err(CommandError::Other(
+            "Insufficient memory for LCS: name the shorter string first".to_owned(),
+        ));
+    }
     let compare = || common_runs(&first, &second);
     let runs = if steps > MANY_STEPS { worker::occupy(compare) } else { compare() };
     let len = runs.iter().map(|run| run.len).sum();

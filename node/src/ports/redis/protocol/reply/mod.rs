@@ -57,6 +57,17 @@ impl<'a> Reply<'a> {
         Self { limit: self.limit.min(room), has_exemption: room > REPLY_BYTES_LIMIT, ..self }
     }
 
+    /// Lowers the limit of a reply that has not begun.
+    pub(crate) fn limit_to(&mut self, room: usize) {
+        self.limit = self.limit.min(room);
+        self.has_exemption = false;
+    }
+
+    /// Returns the number of bytes that this reply may still take.
+    pub(crate) fn room(&self) -> usize {
+        self.limit.saturating_sub(self.out.len() - self.start)
+    }
+
     pub(crate) fn protocol(&self) -> Protocol {
         self.protocol
     }
@@ -290,7 +301,12 @@ impl<'a> Reply<'a> {
     /// Starts an aggregate of `len` elements. Overflows immediately if that many elements cannot fit in any
     /// reply.
     fn items(&mut self, kind: u8, len: usize) {
-        self.overflowed |= len > REPLY_BYTES_LIMIT / SHORTEST_REPLY;
+        self.overflowed |=
+            len > REPLY_BYTES_LIMIT / SHORTEST_REPLY || self.out.len() - self.start > self.limit;
+        if self.overflowed {
+            // Commands write on, and their short elements must not pile up.
+            self.out.truncate(self.start);
+        }
         self.length(kind, len);
     }
 

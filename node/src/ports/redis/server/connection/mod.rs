@@ -37,6 +37,10 @@ const READ_BYTES: usize = 64 * 1024;
 /// The size of a read that makes a connection busy at once. The buffers of a pipeline take many steps to grow again.
 const BUSY_READ_BYTES: usize = 1024;
 
+const PROTECTED: &[u8] = b"-DENIED This node is in protected mode: it has no password, so it serves only clients on its own \
+    machine. Set RUMOUR_REDIS_PASSWORD, --redis-password-file, --redis-users-file or --redis-ca-file. If only trusted \
+    machines can reach the port, start the node with --protected-mode false instead.\r\n";
+
 /// Writes the error for too many clients. Never blocks: bytes that the socket does not accept immediately are
 /// lost.
 pub(super) fn turn_away(stream: &TcpStream) {
@@ -100,6 +104,9 @@ pub(super) async fn serve(admitted: Admitted, stream: TcpStream, tls: Option<Doo
 async fn open_and_serve(admitted: &Admitted, stream: TcpStream, tls: Option<DoorTls>) -> io::Result<()> {
     stream.set_nodelay(true)?;
     SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(TCP_KEEPALIVE))?;
+    let Admitted { server, client, .. } = admitted;
+    let is_refused = !tls.as_ref().is_some_and(DoorTls::checks_clients)
+        && server.refuses(client.peer, client.update(|details| details.is_sentinel));
     let (stream, encryption) = match tls {
         None => (stream, None),
         Some(tls) => {
@@ -131,6 +138,11 @@ async fn open_and_serve(admitted: &Admitted, stream: TcpStream, tls: Option<Door
         read_bytes: READ_BYTES_SMALL,
         has_quit: false,
     };
+    if is_refused {
+        RedisStats::add(&server.stats.denied, 1);
+        connection.output.extend_from_slice(PROTECTED);
+        return Box::pin(connection.close()).await;
+    }
     connection.pipeline.close_on_pause_after(admitted.resumed_ms);
     connection.converse().await
 }

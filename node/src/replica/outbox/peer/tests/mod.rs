@@ -318,7 +318,7 @@ fn busy_key_never_fills_the_log() {
     let mut outbox = holding(2, &[]);
     assert!((0..BYTES_LIMIT / 100).all(|_| outbox.write_delta("busy")));
     assert!(outbox.write("another") && !outbox.overflowed());
-    assert!(outbox.log.bytes() <= PAYLOADS_BYTES_LIMIT + 100);
+    assert!(outbox.log.bytes() <= outbox.payloads_bytes_limit() + 100);
 }
 
 #[test]

@@ -75,6 +75,8 @@ struct Account {
 pub(crate) struct Debts {
     me: ActorId,
     accounts: BTreeMap<ActorId, Account>,
+    /// What each absent owner will be owed if eviction begins. Nothing else reads or sends these.
+    deferred: BTreeMap<ActorId, Debt>,
     /// The slots that this node recently filled, and the local time at which the fill ended. Any node that it
     /// copied from may have been stale, or may have copied from a stale owner in turn.
     filled: Option<(SlotSet, Hlc)>,
@@ -91,6 +93,23 @@ fn raise(times: &mut BTreeMap<ActorId, Hlc>, actor: ActorId, time: Hlc) {
 }
 
 impl Debt {
+    fn empty() -> Self {
+        Self {
+            keys: Default::default(),
+            slots: SlotSet::none(),
+            oldest: Hlc::MAX,
+            writers: Default::default(),
+            origins: Default::default(),
+        }
+    }
+
+    fn insert(&mut self, slot: u16, hash: u64, writer: ActorId, write: &EvictedWrite) {
+        self.keys.insert(hash, write);
+        self.slots.insert(slot);
+        self.oldest = self.oldest.min(write.time);
+        raise(&mut self.writers, writer, write.time);
+    }
+
     /// The time of the latest evicted write.
     pub(crate) fn until(&self) -> Hlc {
         self.writers.values().copied().max().unwrap_or_default()
@@ -177,6 +196,7 @@ impl Debts {
         Self {
             me,
             accounts: BTreeMap::new(),
+            deferred: BTreeMap::new(),
             filled: None,
             fills: Vec::new(),
             added: Hlc::ZERO,
@@ -210,22 +230,48 @@ impl Debts {
         }
         let account = self.accounts.entry(creditor).or_default();
         account.changed = clock;
-        let debt = Arc::make_mut(account.open.get_or_insert_with(|| {
-            Arc::new(Debt {
-                keys: Default::default(),
-                slots: SlotSet::none(),
-                oldest: Hlc::MAX,
-                writers: Default::default(),
-                origins: Default::default(),
-            })
-        }));
+        let debt = Arc::make_mut(account.open.get_or_insert_with(|| Arc::new(Debt::empty())));
         self.additions += 1;
-        debt.keys.insert(hash, write);
-        debt.slots.insert(slot);
-        debt.oldest = debt.oldest.min(write.time);
-        raise(&mut debt.writers, writer, write.time);
+        debt.insert(slot, hash, writer, write);
         self.added = clock.max(Hlc::from_bits(self.added.bits() + 1));
         debt.origins.insert(self.me, self.added);
+    }
+
+    /// Like [`add`](Self::add), but without effect until [`adopt_deferred`](Self::adopt_deferred).
+    pub(super) fn defer(
+        &mut self,
+        creditor: ActorId,
+        slot: u16,
+        hash: u64,
+        writer: ActorId,
+        write: &EvictedWrite,
+    ) {
+        if self.keeps_debts() {
+            self.deferred.entry(creditor).or_insert_with(Debt::empty).insert(slot, hash, writer, write);
+        }
+    }
+
+    pub(super) fn has_deferred(&self) -> bool {
+        !self.deferred.is_empty()
+    }
+
+    /// Forgets the deferred debts whose writes all owners have, because they precede `floor`.
+    pub(in crate::replica::progress) fn forget_deferred(&mut self, floor: Hlc) {
+        self.deferred.retain(|_, debt| debt.until() >= floor);
+    }
+
+    /// Returns the slots and the latest write of each adopted debt.
+    pub(super) fn adopt_deferred(&mut self, clock: Hlc) -> Vec<(SlotSet, Hlc)> {
+        let mut adopted = Vec::new();
+        for (creditor, mut debt) in std::mem::take(&mut self.deferred) {
+            adopted.push((debt.slots.clone(), debt.until()));
+            self.added = clock.max(Hlc::from_bits(self.added.bits() + 1));
+            debt.origins.insert(self.me, self.added);
+            let account = self.accounts.entry(creditor).or_default();
+            account.changed = clock;
+            Arc::new(debt).merge_into(&mut account.open);
+        }
+        adopted
     }
 
     /// Owes an owner every purge that this node's evictions have caused so far.

@@ -6,7 +6,6 @@ use super::{Admission, Evidence, Form, Source, Standing};
 use crate::base::database::{JOURNAL, database_of};
 use crate::replica::progress::{Doubt, OwnerCopy};
 use crate::replica::store::apply::{Delivery, EntrySender, Located, is_written_only_by};
-use crate::replica::store::coherence::pins::Pin;
 use crate::replica::store::layout::shard::Shard;
 use crate::replica::store::{SLOTS_PER_SHARD, Store};
 
@@ -119,12 +118,12 @@ impl Store {
     pub(in crate::replica::store) fn is_after_losses(
         &self,
         shard: &Shard,
-        Located { slot, hash, .. }: Located<'_>,
+        Located { slot, hash, key }: Located<'_>,
         entry: &Entry,
     ) -> bool {
-        let is_since_recall =
-            |pin: &mut Pin| pin.absent_since.is_some_and(|asked| entry.newest().time > asked);
-        entry.stamp().time > shard.recent.horizon(slot) || self.pins.with(hash, is_since_recall) == Some(true)
+        let absent_since = || self.pins.with(hash, |pin| pin.absent_since).flatten();
+        entry.stamp().time > shard.recent.horizon(slot)
+            || absent_since().is_some_and(|asked| self.is_started_since(key, entry, asked))
     }
 
     /// Returns whether a peer's whole entry contains everything that this node may have evicted of its key.

@@ -50,9 +50,18 @@ impl Store {
         self.memory.has_evicted_keys.load(Relaxed)
     }
 
-    /// Records that this node or a peer has evicted something.
+    /// Records that a peer has evicted something. The caller must hold no shard.
     pub(crate) fn note_evictions(&self) {
         if !self.has_evicted_keys() {
+            // From now on, only debts keep removed keys away.
+            self.adopt_deferred_debts(self.memory.hooks.get().map_or(Hlc::ZERO, |hooks| (hooks.clock)()));
+            self.set_evicted();
+        }
+    }
+
+    fn set_evicted(&self) {
+        if !self.has_evicted_keys() {
+            self.memory.note_limit_near();
             self.memory.has_evicted_keys.store(true, Relaxed);
         }
     }
@@ -96,8 +105,8 @@ impl Store {
     /// Returns whether this node's limits and policy allow it to evict a key. `expires` returns whether its
     /// entry has an expiry.
     pub(in crate::replica::store) fn may_evict(&self, key: &[u8], expires: impl FnOnce() -> bool) -> bool {
-        let by_policy = || match self.memory.limit.policy {
-            _ if self.memory.limit.bytes.is_none() => false,
+        let by_policy = || match self.memory.policy {
+            _ if self.memory.limit().is_none() => false,
             EvictionPolicy::NoEviction => false,
             EvictionPolicy::AllKeysLru | EvictionPolicy::AllKeysLfu => true,
             EvictionPolicy::VolatileTtl => expires(),
@@ -264,10 +273,15 @@ impl Store {
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
         // Accept the entry if another node has recreated the key since. A delta would be mistaken for the
         // complete key.
-        let is_fresh_start = |entry: &Entry| !entry.is_delta() && entry.newest().time > asked;
+        let is_fresh_start = |entry: &Entry| !entry.is_delta() && self.is_started_since(key, entry, asked);
         self.admit_unproven(&mut shard, Located { slot, hash, key }, now_ms, is_fresh_start);
         shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD).unlist(hash);
         self.pins.with(hash, |pin| pin.absent_since = Some(asked));
+    }
+
+    /// Returns whether an entry may have recreated its key after `asked`. A late change to an earlier epoch has not.
+    pub(super) fn is_started_since(&self, key: &[u8], entry: &Entry, asked: Hlc) -> bool {
+        entry.newest().time > asked && (entry.stamp().time > asked || entry.stamp() <= self.floor(key))
     }
 
     /// Records that a pinned key is absent at `now`, if that is certain without a recall. A write may then create
@@ -281,9 +295,9 @@ impl Store {
         }
     }
 
-    /// Returns whether this node's limits and policy could ever make it evict a key.
+    /// Returns whether this node's limits and policy could soon make it evict a key.
     pub(crate) fn is_evictable(&self, key: &[u8]) -> bool {
-        self.may_evict(key, || true)
+        self.memory.is_limit_near() && self.may_evict(key, || true)
     }
 
     /// Evicts this node's copy of a key, which a recall has found to be stale.
@@ -315,7 +329,7 @@ impl Store {
             .filter(|_| cause != LossCause::Stale && record.is_live() && self.slots.held.contains(slot));
         if let Some(disk) = disk {
             let entry = record.to_entry(open.actors);
-            let was_used = may_have_been_used(self.memory.limit.policy, record.access());
+            let was_used = may_have_been_used(self.memory.policy, record.access());
             disk.offer(record.key(), hash, &entry, was_used, &self.invalidations);
             open.list(OnDisk::new(hash, &entry, database_of(record.key())));
         }
@@ -363,7 +377,7 @@ impl Store {
         let (writes, newest, last_writes) = contributed.unwrap_or_else(|| {
             (WriteSet::of_register(stamp), stamp, SmallVec::inline([(stamp.writer(), stamp.time)]))
         });
-        self.note_evictions();
+        self.set_evicted();
         // Contributions outlive any epoch that is earlier than they are, so only a later one replaces them.
         shard.recent.raise_horizon(slot, newest.time);
         self.recall_filter.note_lost(hash);

@@ -258,6 +258,18 @@ fn delta_that_arrives_during_a_fruitless_recall_does_not_become_the_key() {
 }
 
 #[test]
+fn late_change_to_a_replaced_value_is_no_fresh_start() {
+    let store = after_eviction();
+    store.pin(&[Bytes::from_static(KEY)]);
+    let mut old = value("old", 100);
+    assert!(old.set_expiry(Some(9_000), Stamp { time: at(400), actor: OTHER, seq: 1 }));
+    assert_eq!(send(&store, old.clone(), OTHER, 400), Applied::Discarded);
+    store.note_absent(KEY, at(300), 0);
+    assert_eq!(send(&store, old, OTHER, 400), Applied::Discarded);
+    assert_eq!(store.version(KEY), None);
+}
+
+#[test]
 fn new_owner_drops_and_refuses_copies_below_inherited_horizon() {
     let store = store_of(ME, EvictionPolicy::AllKeysLru);
     send(&store, value("old", 100), OTHER, 100);

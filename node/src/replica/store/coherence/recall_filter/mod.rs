@@ -132,7 +132,7 @@ impl Comparisons<'_> {
     pub(crate) fn begin_comparison(&self, now: Instant) -> Option<Round> {
         let mut rounds = self.filter.rounds.lock();
         if self.store.is_eviction_enabled() && self.filter.generations.get().is_none() {
-            let bytes = self.store.memory.limit.bytes.unwrap_or(ASSUMED_LIMIT_BYTES) / LIMIT_SHARE;
+            let bytes = self.store.memory.limit().unwrap_or(ASSUMED_LIMIT_BYTES) / LIMIT_SHARE;
             self.filter.generations.get_or_init(|| Generations::new(bytes));
             // Earlier comparisons have recorded nothing.
             rounds.restart();

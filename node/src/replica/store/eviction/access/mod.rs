@@ -142,6 +142,7 @@ impl Usage {
     ) -> u16 {
         match self.policy {
             EvictionPolicy::AllKeysLru => self.used(0, true, records, now_ms),
+            EvictionPolicy::AllKeysLfu if self.newcomers.is_idle() => NEW_KEY_FREQUENCY << FREQUENCY_SHIFT,
             EvictionPolicy::AllKeysLfu => {
                 let ghost = self.ghosts.take(hash);
                 if ghost.is_some_and(|ghost| self.newcomers.probation().handle_return(ghost)) {

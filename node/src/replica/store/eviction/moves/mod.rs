@@ -185,8 +185,7 @@ impl MoveProtection<'_> {
             }
         }
         let is_gained = || moves.parking.lock().is_gained(at.slot as u16);
-        let room =
-            PARKING_BYTES_MIN.max(self.store.memory.limit.bytes.map_or(0, |bytes| bytes as usize / 32));
+        let room = PARKING_BYTES_MIN.max(self.store.memory.limit().map_or(0, |bytes| bytes as usize / 32));
         let is_parked =
             is_wanted && (is_early || is_gained()) && moves.add(position_of(at), entry, writer, room, now_ms);
         if !is_parked {

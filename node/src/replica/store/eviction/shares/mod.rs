@@ -71,6 +71,7 @@ impl NamespaceLimits<'_> {
     /// [`maintain_shares`](Self::maintain_shares).
     pub(crate) fn set_shares(&self, namespaces: &Namespaces) {
         if namespaces.now().have_limits() {
+            self.memory.note_limit_near();
             self.memory.has_shares.store(true, Relaxed);
         }
         if !self.memory.has_shares.load(Relaxed) {

@@ -70,6 +70,8 @@ struct RemovalPermit {
     why: Removal,
     /// Whether the record must be evicted, so that a debt keeps older copies of its key away.
     needs_debt: bool,
+    /// Whether the debt is needed once eviction begins.
+    defers_debt: bool,
     /// Whether the entry must be passed to [`Store::note_removed`].
     must_be_noted: bool,
 }
@@ -222,6 +224,9 @@ impl TombstoneCollector<'_> {
         if permit.needs_debt {
             _ = self.store.remove_record_if(shard, slot, hash, LossCause::Memory(false), is_it);
         } else {
+            if permit.defers_debt {
+                self.store.defer_debts(shard, slot, hash, record);
+            }
             let mut open = shard.slot_mut(&self.store.digest_key, index);
             open.keep_original(hash);
             let removed = open.take(hash, is_it)?;
@@ -255,10 +260,9 @@ impl TombstoneCollector<'_> {
         let is_complete = queued.at < rule.complete && is_past(&entry, rule.complete);
         let is_held = self.store.slots.held.contains(slot);
         // A key that may be evicted does not count as deleted when it is absent. A debt keeps its old copies away.
-        let needs_debt = !is_complete
-            && is_held
-            && (rule.lacks_members || self.store.has_evicted_keys())
-            && self.store.may_evict(key, || true);
+        let is_at_risk = !is_complete && is_held && self.store.may_evict(key, || true);
+        let needs_debt = is_at_risk && self.store.has_evicted_keys();
+        let defers_debt = is_at_risk && rule.lacks_members;
         let is_guarded = || {
             if !is_held {
                 is_delivered(key)
@@ -286,7 +290,7 @@ impl TombstoneCollector<'_> {
         } else {
             Removal::Forced
         };
-        Ok(RemovalPermit { entry, why, needs_debt, must_be_noted: is_complete && is_held })
+        Ok(RemovalPermit { entry, why, needs_debt, defers_debt, must_be_noted: is_complete && is_held })
     }
 
     /// Lets the next removal examine the kept records again, in the shards where the oldest is from before `time`.
@@ -313,7 +317,7 @@ impl TombstoneCollector<'_> {
     /// Returns how urgently dead records must be removed if there may be `limit` of them.
     pub(crate) fn pressure(&self, limit: usize) -> Pressure {
         // Such a store evicts its tombstones instead.
-        if self.store.evicts_any() {
+        if self.store.evicts_tombstones() {
             return Pressure::Low;
         }
         let dead = self.store.tombstones();
@@ -366,7 +370,7 @@ impl TombstoneCollector<'_> {
     /// Returns the memory that dead records may take before deletes of absent keys wait for their removal.
     fn paced_room(&self) -> usize {
         let limit = self.memory.bytes_limit();
-        if self.memory.limit.policy == EvictionPolicy::NoEviction {
+        if self.memory.policy == EvictionPolicy::NoEviction {
             return limit / TOMBSTONES_SHARE;
         }
         let live_bytes = self.memory.used().saturating_sub(self.memory.dead_cost());
@@ -386,7 +390,10 @@ impl TombstoneCollector<'_> {
     /// debts, so deleted keys cannot reappear.
     pub(crate) fn evict_dead_beyond(&self, limit: usize) {
         let dead = self.store.tombstones();
-        if self.store.evicts_any() && dead > limit {
+        // The alternative is a removal that lets deleted keys return, which justifies a store's first eviction.
+        let is_overfull =
+            self.store.evicts_any() && self.kept_tombstones() > limit.saturating_add(KEPT_LIMIT);
+        if (self.store.evicts_tombstones() || is_overfull) && dead > limit {
             // Evict an extra tenth of the limit, so that it is not exceeded again immediately.
             let excess = dead - limit + limit / 10;
             worker::occupy(|| (0..excess).map_while(|_| self.evict_dead().then_some(())).for_each(drop));

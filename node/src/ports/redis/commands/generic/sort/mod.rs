@@ -209,7 +209,7 @@ struct Budget {
 
 impl Budget {
     fn of(session: &Session) -> Self {
-        Self { limit: session.engine.limits().configured.collection_bytes, taken: 0 }
+        Self { limit: session.engine.limits_to_build().collection_bytes, taken: 0 }
     }
 
     fn take(&mut self, bytes: usize) -> CommandResult {

@@ -73,7 +73,7 @@ pub(crate) fn xreadgroup(session: &mut Session, args: Args<'_>, reply: &mut Repl
         let before = parts.len();
         let mut part = Part {
             key,
-            room: REPLY_BYTES_LIMIT.saturating_sub(before),
+            room: REPLY_BYTES_LIMIT.min(reply.room()).saturating_sub(before),
             reply: Reply::new(&mut parts, reply.protocol()),
         };
         let outcome = session.engine.edit_group(key, reader.group, |writer| match parse_start(start)? {
