@@ -6,6 +6,7 @@ use rumour_crdt::{ActorId, Entry};
 use tokio::time::Instant;
 
 use super::Watch;
+use crate::check::Replica;
 use crate::check::ledger::contains;
 use crate::check::state::State;
 use crate::check::{Checked, require, show};
@@ -21,12 +22,14 @@ impl Watch {
 
     /// Checks that no owner which has `answered` a recall has had a current copy since the recall was `asked`.
     pub(super) fn check_reset(&self, key: &[u8], answered: &[ActorId], asked: Instant) -> Checked {
+        let flushed = self.replica(Replica::flushed);
         let mut owners = self.other_owners(key);
         owners.retain(|(actor, _)| answered.contains(actor));
         owners.iter().try_for_each(|(_, owner)| {
             let seen = owner.seen.lock();
             let Some(copy) = seen.replica.entries().get(key) else { return Ok(()) };
             let is_current = seen.stored_at.get(key).is_some_and(|stored_at| *stored_at < asked)
+                && copy.outlives(flushed)
                 && !copy.is_dead(owner.now_ms().max(self.now_ms()))
                 && self.ledger.lock().has_all_dropped_writes(key, copy);
             require(!is_current, "a key starts empty only if no connected owner has a current copy", || {

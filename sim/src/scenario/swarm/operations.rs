@@ -3,7 +3,6 @@
 use rumour::NodeError;
 
 use crate::check::{Shown, is_sourced, show, shown_of};
-use crate::cluster::SEEDS;
 use crate::harness::prelude::*;
 
 /// Maximum time until the nodes of a healthy cluster are ready after a start.
@@ -38,8 +37,8 @@ pub(super) async fn deploy(cluster: &Cluster, rng: &mut SmallRng) {
         let exit = if rng.random_ratio(1, 4) { cluster.leave(node).await } else { cluster.stop(node).await };
         check_exit(cluster, node, &exit);
         pass(cluster, rng.millis(0..1_000)).await;
-        // Only a seed of the other nodes can have been started without any.
-        if node < SEEDS && !cluster.running().is_empty() && rng.random() {
+        // Only the first node of a cluster runs without seeds.
+        if node == 0 && !cluster.running().is_empty() && rng.random() {
             cluster.check_start(node, cluster.start_alone(node).await);
         } else {
             start(cluster, node).await;

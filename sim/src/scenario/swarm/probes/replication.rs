@@ -285,8 +285,12 @@ pub(super) async fn probe_future_stamps(stage: &mut Stage) -> Checked {
     stage.announce_redis(loner)?;
     stage.cluster.wait_until_serving(loner).await;
     let (meter, began, written) = (stage.cluster.meter(), Instant::now(), stage.write_burst(loner, 5, 10)?);
-    stage.cache(loner)?.invalidate_tag(tag).await?;
     stage.cluster.join_sides();
+    // A node forgets its invalidations at once while it is alone.
+    while stage.engine(loner)?.members().len() == 1 && began.elapsed() < AHEAD / 2 {
+        stage.cache(loner)?.invalidate_tag(tag).await?;
+        sleep(Duration::from_millis(1)).await;
+    }
     sleep(AHEAD / 2).await;
     stage.cluster.correct_clocks();
     let bound = AHEAD + stage.cluster.tuning().rebalance_after;
