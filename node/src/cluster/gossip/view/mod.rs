@@ -117,7 +117,7 @@ pub(crate) struct MembershipView {
     me: PeerInfo,
     peers: BTreeMap<NodeId, Peer>,
     departed: VecDeque<u64>,
-    /// The stopped peers without seeds. They find their cluster only if it dials them.
+    /// The stopped peers that keep their slots or have no seeds. They may find their cluster only if it dials them.
     stopped: VecDeque<PeerInfo>,
     suspicion: Duration,
 }
@@ -214,6 +214,7 @@ impl MembershipView {
 
     /// Counts a stopping peer as [unconnected](Self::unconnected) until it has restarted or is forgotten.
     pub(crate) fn await_return(&mut self, info: &PeerInfo) {
+        self.stopped.retain(|stopped| stopped.node != info.node);
         self.stopped.push_front(info.clone());
         self.stopped.truncate(STOPPED_LIMIT);
     }
@@ -356,6 +357,9 @@ impl MembershipView {
             let incarnation = peer.info.incarnation;
             let for_good = peer.reported == Reported::Leaving;
             self.depart(incarnation);
+            if !for_good && !is_lite(incarnation) {
+                self.await_return(&peer.info);
+            }
             events.push(ViewEvent::Left { node, incarnation, for_good });
         }
     }
