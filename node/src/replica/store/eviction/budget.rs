@@ -166,9 +166,14 @@ impl Memory {
 
     #[inline]
     pub(super) fn check_distance(&self) {
-        if !self.is_limit_near() && self.used() + NEAR_MARGIN_BYTES >= self.bytes_limit() / 2 {
+        if !self.is_limit_near() && self.is_about_half_full() {
             self.note_limit_near();
         }
+    }
+
+    #[inline]
+    pub(in crate::replica::store) fn is_about_half_full(&self) -> bool {
+        self.used() + NEAR_MARGIN_BYTES >= self.bytes_limit() / 2
     }
 
     #[cold]

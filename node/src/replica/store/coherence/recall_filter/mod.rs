@@ -29,7 +29,7 @@ const ASSUMED_LIMIT_BYTES: u64 = 32 << 20;
 /// The filter, and the comparisons that keep it complete.
 #[derive(Default)]
 pub(in crate::replica::store) struct RecallFilter {
-    /// Allocated for the first comparison of a node that may evict.
+    /// Allocated for the first comparison of a node that needs it.
     generations: OnceLock<Generations>,
     rounds: Mutex<Rounds>,
     /// A copy of [`Rounds::is_complete`], for requests.
@@ -120,9 +120,19 @@ impl Comparisons<'_> {
         self.filter.rounds.lock().is_due(owner, self.need_for_round(), now)
     }
 
+    /// The filter grows with the limit, so a node with much room does without it until a request asks for it.
+    fn is_needed(&self) -> bool {
+        let memory = &self.store.memory;
+        self.store.is_eviction_enabled()
+            && (self.filter.generations.get().is_some()
+                || self.filter.was_used.load(Relaxed)
+                || memory.limit().is_none()
+                || memory.is_about_half_full())
+    }
+
     fn need_for_round(&self) -> Need {
         match self.filter.generations.get() {
-            _ if !self.store.is_eviction_enabled() => Need::Unused,
+            _ if !self.is_needed() => Need::Unused,
             Some(generations) if !generations.is_crowded() => Need::HasRoom,
             _ => Need::Crowded { is_in_use: self.filter.was_used.load(Relaxed) },
         }
@@ -131,7 +141,7 @@ impl Comparisons<'_> {
     /// Returns the round for which a comparison that begins now counts, if any.
     pub(crate) fn begin_comparison(&self, now: Instant) -> Option<Round> {
         let mut rounds = self.filter.rounds.lock();
-        if self.store.is_eviction_enabled() && self.filter.generations.get().is_none() {
+        if self.is_needed() && self.filter.generations.get().is_none() {
             let bytes = self.store.memory.limit().unwrap_or(ASSUMED_LIMIT_BYTES) / LIMIT_SHARE;
             self.filter.generations.get_or_init(|| Generations::new(bytes));
             // Earlier comparisons have recorded nothing.
