@@ -75,19 +75,25 @@ impl Executor {
                     needs_recall = true;
                     return Err(CacheError::Evicted.into());
                 }
-                // A reply that the buffers cannot hold must not be built. A client must learn the outcome of a write.
+                // A reply that the buffers cannot hold must not be built. A write gets more room, because its client
+                // must learn the outcome.
                 let room = self.session.server.buffer_budget.capacity();
-                let is_cramped = room < REPLY_BYTES_LIMIT
-                    && (command.has(flag::READONLY)
-                        || matches!(command.action, Some(Action::Introspection(_))));
+                let is_cramped = room < REPLY_BYTES_LIMIT;
+                let only_reads = || {
+                    command.has(flag::READONLY) || matches!(command.action, Some(Action::Introspection(_)))
+                };
+                let write_room = room.max(REPLY_BYTES_LIMIT / 2);
                 if is_cramped {
-                    reply.limit_to(room);
+                    reply.limit_to(if only_reads() { room } else { write_room });
                 }
                 self.dispatch(command, args, reply, guard).inspect_err(|error| {
                     needs_recall = matches!(error, CommandError::Write(CacheError::Evicted))
                         && command.keys == Keys::ONE;
                 })?;
                 if is_cramped && reply.overflowed() {
+                    if !only_reads() {
+                        return Err(CommandError::ReplyTooLong { limit: write_room });
+                    }
                     self.report_refusal(Overflow::Total);
                     return Err(CommandError::NoRoomForReply);
                 }
