@@ -209,9 +209,7 @@ impl Runtime {
 
     /// Processes a peer's greeting.
     fn handle_greeting(self: &Arc<Self>, peer: &PeerInfo, greeting: &Greeting) {
-        // The flush of a replaced primary must not hide the snapshot that this node may load. Sync brings a valid one.
-        let flushed = if self.snapshots.is_start_decided() { greeting.flushed } else { Stamp::ZERO };
-        self.replica.follow(greeting.clock, flushed);
+        self.replica.follow(greeting.clock, greeting.flushed);
         let clock = self.replica.clock.send_time();
         // The next sync session reveals which of these owners have stopped.
         let _ = self.replica.progress().merge_table(&greeting.owners, clock);

@@ -43,6 +43,7 @@ fn no_command_takes_much_more_memory_than_the_limit() {
     let node = Spec::keyed(&TempDir::new(), "a")
         .with("--max-memory", "20mb")
         .with("--maxmemory-clients", "16mib")
+        .with("--lua-memory-limit", "16mib")
         .serve();
     let mut client = node.client();
     let members = String::from_iter((0..5_000).map(|member| format!(" {member}")));

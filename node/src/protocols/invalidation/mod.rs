@@ -56,8 +56,8 @@ pub(crate) struct InvalidationAck {
     pub(crate) clock: Hlc,
     /// The receiver's configuration progress after applying the invalidations.
     pub(crate) progress: ConfigProgress,
-    /// Whether the receiver recorded all of them. Invalidations stamped too far in its future must be sent
-    /// again.
+    /// Whether the receiver recorded all of them. Invalidations must be sent again if they are stamped too far
+    /// in its future, or it may still start from a snapshot.
     pub(crate) complete: bool,
 }
 
@@ -355,8 +355,14 @@ impl Serve<Invalidated> for InvalidationService {
         acknowledged: Invalidated,
     ) -> Result<InvalidationAck, RequestRefused> {
         self.replica.follow(acknowledged.clock, Stamp::ZERO);
-        self.replica.store.invalidations().note_floors(acknowledged.floors, self.replica.clock.send_time());
-        let complete = self.replica.receive_invalidations(acknowledged.invalidations);
+        // Those of a replaced primary must not hide the snapshot that this node may load.
+        let complete = !self.replica.phase.is_start_open() && {
+            self.replica
+                .store
+                .invalidations()
+                .note_floors(acknowledged.floors, self.replica.clock.send_time());
+            self.replica.receive_invalidations(acknowledged.invalidations)
+        };
         let progress = self.replica.cluster.lock().progress();
         Ok(InvalidationAck { clock: self.replica.clock.send_time(), progress, complete })
     }

@@ -9,6 +9,8 @@ use crate::replica::error::CacheError;
 #[derive(Debug, Default)]
 pub(crate) struct Phase {
     state: AtomicU8,
+    /// Whether this node may still start from a snapshot.
+    is_start_open: AtomicBool,
     /// Whether this node has caught up for the first time, and still awaits the purges that follow in a full cluster.
     pub(crate) awaits_purges: AtomicBool,
     /// Whether this node withholds its readiness while it awaits the purges after its first catch-up.
@@ -24,6 +26,14 @@ impl Phase {
 
     pub(crate) fn serve(&self) {
         self.advance_to(Self::SERVING);
+    }
+
+    pub(crate) fn is_start_open(&self) -> bool {
+        self.is_start_open.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_start_open(&self, is_open: bool) {
+        self.is_start_open.store(is_open, Ordering::SeqCst);
     }
 
     pub(crate) fn wait_for_cluster(&self) {

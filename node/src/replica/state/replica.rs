@@ -274,6 +274,13 @@ impl Replica {
     }
 
     pub(crate) fn follow_flush(&self, flushed: Stamp) {
+        // The flush of a replaced primary must not hide the snapshot that this node may load. Sync brings a valid one.
+        if !self.phase.is_start_open() {
+            self.adopt_flush(flushed);
+        }
+    }
+
+    pub(super) fn adopt_flush(&self, flushed: Stamp) {
         if flushed > self.store.flushed() {
             if self.clock.observe(flushed.time).is_err() {
                 self.counters.refused_future.add(1);

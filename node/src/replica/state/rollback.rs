@@ -90,7 +90,7 @@ impl<'a> Rollback<'a> {
             replica.units.undo_flush();
             replica.fanout.undo_flush();
         }
-        replica.follow_flush(self.flushed);
+        replica.adopt_flush(self.flushed);
         store.restorer().forget_undone(self.origins, clock);
 
         let evicting = std::mem::replace(&mut self.evicting, SlotSet::none());

@@ -95,6 +95,7 @@ impl Snapshots {
             Some(settings) => status.location = settings.storage.to_string(),
             None => decided.cancel(),
         }
+        services.peers.replica.phase.set_start_open(!decided.is_cancelled());
         Self {
             peers: services.peers.clone(),
             replica: services.peers.replica.clone(),

@@ -384,6 +384,7 @@ impl Snapshots {
         let peers = self.parties().into_iter().filter_map(|party| Some(party.peer?.info().addr));
         runtime.joining.lock().resume(peers, Instant::now() + runtime.tuning.join_patience);
         self.status.lock().waiting = None;
+        self.replica.phase.set_start_open(false);
         self.decided.cancel();
         runtime.broadcast_cluster_state();
         Ok(())
