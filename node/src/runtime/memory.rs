@@ -24,7 +24,8 @@ impl Runtime {
         loop {
             replica.fanout.limit_bytes(plan.queues);
             sleep(TICK).await;
-            // The files cannot be read while the process has no descriptor to spare. A store cannot gain a limit.
+            // Reading the cgroup fails while the process has no file descriptor to spare, so a failure keeps the plan.
+            // A node that started without knowing its memory ignores later readings: its store cannot gain a limit.
             let now = available().filter(|_| plan.available.is_some());
             if now.is_some() && now != plan.available {
                 plan = settings.plan(now);

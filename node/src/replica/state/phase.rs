@@ -21,7 +21,7 @@ impl Phase {
     const JOINING: u8 = 0;
     const SERVING: u8 = 1;
     const CLOSED: u8 = 2;
-    /// Still joining, after the seeds have been tried in vain.
+    /// The node is still joining, and none of its seeds has led to a cluster.
     const WAITING: u8 = 3;
 
     pub(crate) fn serve(&self) {

@@ -117,7 +117,7 @@ impl Progress {
         self.owners.lock().debts.has_deferred()
     }
 
-    /// Turns the deferred debts into debts. Returns the slots and the latest write of each.
+    /// Makes the deferred debts due, so that their creditors are sent them. Returns the slots and the latest write of each.
     pub(crate) fn adopt_deferred_debts(&self, clock: Hlc) -> Vec<(SlotSet, Hlc)> {
         let OwnerKnowledge { confirmations, debts } = &mut *self.owners.lock();
         debts.adopt_deferred(clock.max(confirmations.updated()))

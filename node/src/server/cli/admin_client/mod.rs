@@ -72,7 +72,7 @@ impl AdminClient {
         let pinned = certificate_file.and_then(|path| tls::read_pinned(&path).ok());
         let tokens = match &args.token_file {
             Some(path) => Some(text_file::read_tokens(path)?),
-            // A login in the URL is meant for a proxy.
+            // A login in the URL is meant for a reverse proxy, and needs the header that the token would take.
             None if derived_token.is_some() && !address.has_login() => Some(Vec::from_iter(derived_token)),
             None => token_files.iter().find_map(|path| text_file::read_tokens(path).ok()),
         };
