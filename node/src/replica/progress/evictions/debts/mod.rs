@@ -5,40 +5,28 @@
 //! nodes, so that they survive the debtor and no node copies the older value in the meantime. Paid debts are
 //! kept until the watermark passes them, for owners that have copied from the creditor.
 
+mod account;
+mod debt;
+mod deferred;
+mod inherited;
 mod receipts;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rumour_crdt::{ActorId, Hlc};
-use serde::{Deserialize, Serialize};
 
 use super::doubt::Doubt;
 use super::evicted_write::EvictedWrite;
-use super::key_filter::KeyHashFilter;
 use crate::base::lite::is_lite;
 use crate::cluster::slot_set::SlotSet;
 use crate::replica::progress::confirmations::Confirmations;
-use receipts::Receipts;
+use account::Account;
+pub(crate) use debt::Debt;
+use debt::raise;
 
 /// Maximum number of creditors for which peers can hand over debts.
 const CREDITORS_LIMIT: usize = 256;
-/// Maximum number of fills that are told apart. The earliest ones count as one.
-const FILLS_LIMIT: usize = 16;
-
-/// Keys of which one owner, the creditor, may hold stale copies.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Debt {
-    pub(crate) keys: KeyHashFilter,
-    slots: SlotSet,
-    /// The time of the earliest evicted write.
-    oldest: Hlc,
-    /// The time of each writer's latest evicted write. The debt is void once all of them are confirmed.
-    writers: BTreeMap<ActorId, Hlc>,
-    /// The nodes that evicted, each with its clock at its latest addition. A debt with a later time is new.
-    /// One with an earlier time is old only for its creditor, because other nodes learn of debts in any order.
-    origins: BTreeMap<ActorId, Hlc>,
-}
 
 /// A debt that is being sent to a peer.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -46,28 +34,6 @@ pub(crate) struct Handover {
     pub(crate) creditor: ActorId,
     pub(crate) debt: Arc<Debt>,
     pub(crate) is_paid: bool,
-}
-
-#[derive(Debug, Default)]
-struct Account {
-    /// The debt added since the last handover. A payment in flight does not cover it.
-    open: Option<Arc<Debt>>,
-    unpaid: Option<Arc<Debt>>,
-    paid: Option<Arc<Debt>>,
-    /// For each node that evicted, the time through which the creditor has applied its debts. Payments that peers
-    /// report do not count, because they include the debts that the creditor has only inherited from others.
-    settled: BTreeMap<ActorId, Hlc>,
-    /// The local time of the latest payment.
-    paid_at: Hlc,
-    /// The local time of the latest addition.
-    changed: Hlc,
-    /// The origins of the creditor's debts that this node has applied to its own store.
-    applied: BTreeMap<ActorId, Hlc>,
-    /// The union of the debts that this node has applied, as the creditor or because it may have copied from it.
-    all_applied: Option<Arc<Debt>>,
-    /// The latest of those debts, if this node has inherited it, and the epoch up to which it was applied.
-    inherited: Option<(Arc<Debt>, Hlc)>,
-    receipts: Receipts,
 }
 
 /// All debts that one node knows, by creditor.
@@ -85,110 +51,6 @@ pub(crate) struct Debts {
     /// A time that increases with every addition, even while the clock stands still.
     added: Hlc,
     additions: u64,
-}
-
-fn raise(times: &mut BTreeMap<ActorId, Hlc>, actor: ActorId, time: Hlc) {
-    let known = times.entry(actor).or_default();
-    *known = (*known).max(time);
-}
-
-impl Debt {
-    fn empty() -> Self {
-        Self {
-            keys: Default::default(),
-            slots: SlotSet::none(),
-            oldest: Hlc::MAX,
-            writers: Default::default(),
-            origins: Default::default(),
-        }
-    }
-
-    fn insert(&mut self, slot: u16, hash: u64, writer: ActorId, write: &EvictedWrite) {
-        self.keys.insert(hash, write);
-        self.slots.insert(slot);
-        self.oldest = self.oldest.min(write.time);
-        raise(&mut self.writers, writer, write.time);
-    }
-
-    /// The time of the latest evicted write.
-    pub(crate) fn until(&self) -> Hlc {
-        self.writers.values().copied().max().unwrap_or_default()
-    }
-
-    /// The time of the earliest evicted write.
-    pub(crate) fn oldest(&self) -> Hlc {
-        self.oldest
-    }
-
-    pub(crate) fn is_well_formed(&self) -> bool {
-        self.keys.is_well_formed()
-    }
-
-    /// Returns whether this debt doubts every copy of a key and epoch that `write` doubts, whatever its version.
-    ///
-    /// Once the debt is applied, this node has such a copy only if it may not drop it, if the copy contained the write,
-    /// or if an owner that is not doubted has sent it since. The copy does not stem from the creditor's stale one then,
-    /// so the creditor's further missed writes say nothing about it.
-    pub(crate) fn covers(&self, slot: u16, hash: u64, epoch: Hlc, write: &EvictedWrite) -> bool {
-        let covers = |own: EvictedWrite| epoch <= own.time && own.writes.includes(&write.writes);
-        self.slots.contains(slot) && self.keys.get(hash).is_some_and(covers)
-    }
-
-    fn is_within(&self, origins: &BTreeMap<ActorId, Hlc>) -> bool {
-        self.origins.iter().all(|(origin, added)| origins.get(origin) >= Some(added))
-    }
-
-    fn is_part_of(&self, other: &Self) -> bool {
-        self.is_within(&other.origins) && other.names_writes_of(self)
-    }
-
-    /// Returns whether this debt stands for all writes of `other`, whoever evicted them and when.
-    fn names_writes_of(&self, other: &Self) -> bool {
-        self.oldest <= other.oldest
-            && (&other.slots & &!&self.slots).is_empty()
-            && self.keys.includes(&other.keys)
-    }
-
-    fn merge_into(self: &Arc<Self>, other: &mut Option<Arc<Self>>) {
-        let Some(other) = other else { return *other = Some(Arc::clone(self)) };
-        let other = Arc::make_mut(other);
-        other.keys.merge(&self.keys);
-        other.slots = &other.slots | &self.slots;
-        other.oldest = other.oldest.min(self.oldest);
-        self.writers.iter().for_each(|(writer, time)| raise(&mut other.writers, *writer, *time));
-        self.origins.iter().for_each(|(origin, time)| raise(&mut other.origins, *origin, *time));
-    }
-}
-
-impl Account {
-    fn outstanding(&self) -> impl Iterator<Item = &Arc<Debt>> {
-        self.open.iter().chain(&self.unpaid)
-    }
-
-    fn close(&mut self) {
-        self.open.take().into_iter().for_each(|open| open.merge_into(&mut self.unpaid));
-    }
-
-    fn has_paid(&self, debt: &Debt) -> bool {
-        self.paid.as_ref().is_some_and(|paid| debt.is_within(&paid.origins))
-    }
-
-    fn forget_applied(&mut self) {
-        self.applied.clear();
-        self.all_applied = None;
-        self.receipts.forget_applied();
-    }
-
-    fn pay(&mut self, debt: &Arc<Debt>, clock: Hlc) {
-        debt.merge_into(&mut self.paid);
-        self.paid_at = clock;
-        for (origin, added) in &debt.origins {
-            raise(&mut self.settled, *origin, *added);
-        }
-        if self.unpaid.take_if(|unpaid| unpaid.is_within(&self.settled)).is_some() {
-            self.receipts.forget_unpaid();
-        }
-    }
 }
 
 impl Debts {
@@ -235,43 +97,6 @@ impl Debts {
         debt.insert(slot, hash, writer, write);
         self.added = clock.max(Hlc::from_bits(self.added.bits() + 1));
         debt.origins.insert(self.me, self.added);
-    }
-
-    /// Like [`add`](Self::add), but without effect until [`adopt_deferred`](Self::adopt_deferred).
-    pub(super) fn defer(
-        &mut self,
-        creditor: ActorId,
-        slot: u16,
-        hash: u64,
-        writer: ActorId,
-        write: &EvictedWrite,
-    ) {
-        if self.keeps_debts() {
-            self.deferred.entry(creditor).or_insert_with(Debt::empty).insert(slot, hash, writer, write);
-        }
-    }
-
-    pub(super) fn has_deferred(&self) -> bool {
-        !self.deferred.is_empty()
-    }
-
-    /// Forgets the deferred debts whose writes all owners have, because they precede `floor`.
-    pub(in crate::replica::progress) fn forget_deferred(&mut self, floor: Hlc) {
-        self.deferred.retain(|_, debt| debt.until() >= floor);
-    }
-
-    /// Returns the slots and the latest write of each adopted debt.
-    pub(super) fn adopt_deferred(&mut self, clock: Hlc) -> Vec<(SlotSet, Hlc)> {
-        let mut adopted = Vec::new();
-        for (creditor, mut debt) in std::mem::take(&mut self.deferred) {
-            adopted.push((debt.slots.clone(), debt.until()));
-            self.added = clock.max(Hlc::from_bits(self.added.bits() + 1));
-            debt.origins.insert(self.me, self.added);
-            let account = self.accounts.entry(creditor).or_default();
-            account.changed = clock;
-            Arc::new(debt).merge_into(&mut account.open);
-        }
-        adopted
     }
 
     /// Owes an owner every purge that this node's evictions have caused so far.
@@ -385,36 +210,6 @@ impl Debts {
         Some((&(slots & &debt.slots) & &self.filled_since(debt.oldest), *until))
     }
 
-    /// Returns the slots whose fill had not ended before `time`.
-    pub(crate) fn filled_since(&self, time: Hlc) -> SlotSet {
-        let recent = self.fills.iter().filter(|(_, until)| time <= *until);
-        recent.fold(SlotSet::none(), |all, (slots, _)| &all | slots)
-    }
-
-    /// Returns an earlier form of an inherited debt, whose [copies](Debt::covers) need no second purge up to the epoch
-    /// `until`. The debt to an absent owner keeps growing, so each repair would otherwise drop the same counters, and
-    /// request the next repair.
-    pub(crate) fn applied_part(
-        &self,
-        handover: &Handover,
-        until: Hlc,
-        confirmations: &Confirmations,
-    ) -> Option<Arc<Debt>> {
-        let account = self.accounts.get(&handover.creditor)?;
-        if handover.debt.is_within(&account.applied) {
-            // This debt has arrived late, so the applied one is no earlier form of it.
-            return None;
-        }
-        let (earlier, _) = account.inherited.as_ref().filter(|(_, applied_until)| *applied_until == until)?;
-        // An origin that did not know this node as an owner owes it nothing directly for the writes that it missed.
-        let has_only_later_additions = |(origin, added): (&ActorId, &Hlc)| {
-            account.applied.get(origin).is_some_and(|applied| {
-                applied >= added || *applied > until && confirmations.was_tracked_by(*origin, *applied)
-            })
-        };
-        handover.debt.origins.iter().all(has_only_later_additions).then(|| Arc::clone(earlier))
-    }
-
     /// Records that this node has dropped its outdated copies of the keys that a debt names, up to the epoch `until`. A
     /// debt lists writes that were evicted before an owner received them.
     pub(crate) fn note_applied(
@@ -433,25 +228,6 @@ impl Debts {
         let own = self.accounts.entry(self.me).or_default();
         own.changed = clock;
         own.pay(debt, clock);
-    }
-
-    /// Records all slots of the current fill, in which this node may receive stale copies until the given time.
-    pub(crate) fn note_filling(&mut self, slots: &SlotSet, until: Hlc) {
-        let (filled, ended) = self.filled.get_or_insert_with(|| (SlotSet::none(), until));
-        let before = self.fills.last().map_or_else(SlotSet::none, |(latest, _)| latest & &*filled);
-        self.fills.retain(|(earlier, ended)| *ended > until || !(earlier & &!slots).is_empty());
-        self.fills.push((slots.clone(), until));
-        if self.fills.len() > FILLS_LIMIT {
-            let (oldest, _) = self.fills.remove(0);
-            self.fills[0].0 = &self.fills[0].0 | &oldest;
-        }
-        *ended = until.max(*ended);
-        if !(slots & &!&before).is_empty() {
-            *filled = &*filled | slots;
-            // Debts that were applied before have not covered the new slots.
-            let others = self.accounts.iter_mut().filter(|(creditor, _)| **creditor != self.me);
-            others.for_each(|(_, account)| account.forget_applied());
-        }
     }
 
     /// Returns whether this node has taken over all of a debt before.

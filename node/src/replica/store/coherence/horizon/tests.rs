@@ -1,12 +1,14 @@
 use bytes::Bytes;
-use rumour_crdt::{ActorId, Contents, Dot, Kind, Minter, Stamp};
+use rumour_crdt::{ActorId, Contents, Dot, Entry, Kind, Minter, Stamp};
 
 use super::*;
 use crate::cluster::configuration::OwnerProgress;
 use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
 use crate::replica::progress::evidence::{DirectAccess, OwnerView};
-use crate::replica::progress::{Capacity, Confirmed, MayLack};
+use crate::replica::progress::{
+    Capacity, Confirmed, Layer, MayLack, OwnerCopy, RecallAnswers, RecallVerdict,
+};
 use crate::replica::store::tests::{at, get, store_with, write};
 use crate::replica::store::{
     Applied, Delivery, EntrySender, Hooks, MemoryLimit, PurgeScope, Purged, SlotContents, WriteOrigins,
@@ -296,6 +298,27 @@ fn recalled_copy_counts_only_if_its_owner_has_the_evicted_write() {
     assert_eq!(recall(value("old", 100), OTHER), RecallVerdict::Stale);
     assert_eq!(recall(value("new", 200), WRITER), RecallVerdict::Held);
     assert_eq!(get(&store, KEY, 0), Some("new".into()));
+}
+
+/// A purge spares a copy without an expiry, so only the merged writes show that it was replaced.
+#[test]
+fn recalled_copy_does_not_revive_a_value_that_was_removed_here() {
+    let store = store_of(ME, EvictionPolicy::VolatileTtl);
+    let stamp = Stamp { time: at(200), actor: WRITER, seq: 200 };
+    send(&store, Entry::value("expiring".into(), Some(60_000), stamp, None), WRITER, 200);
+    store.drop_stale(KEY);
+    confirm(&store, 250, 300);
+    let dots = (1..=stamp.seq).map(|seq| Dot { actor: WRITER, seq }).collect();
+    store.progress().merged().add(Layer { slots: SlotSet::all(), dots }, Hlc::MAX);
+
+    store.pin(&[Bytes::from_static(KEY)]);
+    let old = value("old", 100);
+    let copies = vec![OwnerCopy { owner: OTHER, read: at(400), version: old.version() }];
+    assert_eq!(store.apply(KEY, old, 0, Delivery::AsHeld, |_, _| false), Applied::Discarded);
+    let answers = RecallAnswers { copies, answered: vec![OTHER], ..RecallAnswers::default() };
+
+    assert_eq!(store.conclude(KEY, &answers, 0), RecallVerdict::Held);
+    assert_eq!(get(&store, KEY, 0), None);
 }
 
 #[test]
