@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rumour::internals::{Engine, SetOptions};
 use rumour::status::EvictionStatus;
 use rumour::{EvictionPolicy, MemoryLimit, Tuning};
-use rumour_sim::cluster::{Cluster, Writers};
+use rumour_sim::cluster::{Cluster, Cut, Writers};
 use rumour_sim::runner::{Settings, run};
 use tokio::time::{Instant, sleep};
 
@@ -97,6 +97,33 @@ fn repair_after_a_pause_costs_what_differs() {
         assert!(differing < KEYS / 10, "{differing} keys differ");
         assert_eq!(total(&cluster, |status| status.listed), listed_before);
         assert_eq!(cluster.engine(2).unwrap().get(key(2 * KEYS + 99).as_bytes()), Some(VALUE));
+    });
+}
+
+#[test]
+fn small_node_that_waits_for_admission_is_sent_the_keys_once() {
+    const KEYS: u64 = 2_000;
+    in_full_cluster(KEYS, |cluster| async move {
+        // Without a majority, nobody can admit the new incarnation.
+        cluster.pause(1);
+        cluster.crash(2);
+        let half = MemoryLimit { bytes: Some(KEYS / 2 * ENTRY_BYTES), policy: EvictionPolicy::AllKeysLfu };
+        cluster.limit_memory(2, half);
+        cluster.start(2).await.unwrap();
+        sleep(20 * SECOND).await;
+        let evicted = || cluster.engine(2).unwrap().status().memory.evicted;
+        let (by_fill, repairs_before) = (evicted(), total(&cluster, |status| status.repairs));
+        assert!(by_fill > KEYS / 4, "{by_fill}");
+
+        cluster.cut(Cut::BothWays, &[0], &[2]);
+        sleep(15 * SECOND).await;
+        cluster.join_sides();
+        sleep(15 * SECOND).await;
+
+        assert!(total(&cluster, |status| status.repairs) > repairs_before);
+        assert!(evicted() < by_fill + KEYS / 20, "{} keys after {by_fill}", evicted());
+        cluster.heal();
+        sleep(20 * SECOND).await;
     });
 }
 

@@ -21,7 +21,7 @@ impl SyncService {
         scope: Option<SyncScope>,
         began: Hlc,
     ) -> Result<Report, PeerError> {
-        let mut capacity = self.replica.capacity();
+        let mut capacity = self.replica.capacity_for(actor_of(link));
         let mut replies = FuturesUnordered::new();
         let mut owed = 0;
         let mut is_first_check = true;
@@ -79,7 +79,7 @@ impl SyncService {
             }
             // A node that has run out of room must not be sent the rest of a larger peer's keys.
             if scope.is_some()
-                && std::mem::replace(&mut capacity, self.replica.capacity()) != capacity
+                && std::mem::replace(&mut capacity, self.replica.capacity_for(actor_of(link))) != capacity
                 && capacity.is_full
             {
                 self.settle_with(link, Stage::Routine).await?;

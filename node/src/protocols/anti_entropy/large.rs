@@ -152,7 +152,7 @@ impl Outline {
     }
 
     /// Returns the copies to send, or `None` if each may have something that the other lacks.
-    fn remainder(&self, theirs: &Self, replica: &Replica) -> Option<Remainder> {
+    fn remainder(&self, theirs: &Self, peer: ActorId, replica: &Replica) -> Option<Remainder> {
         if self.version == theirs.version {
             Some(Remainder::Neither)
         } else if self.epoch > theirs.latest {
@@ -160,7 +160,7 @@ impl Outline {
         } else if theirs.epoch <= self.latest {
             None
         } else if theirs.is_confirmed
-            || theirs.latest.time <= replica.store.floor_time() && replica.capacity().is_full
+            || theirs.latest.time <= replica.store.floor_time() && replica.capacity_for(peer).is_full
         {
             // A full node gets a write that it has confirmed only in return for its own copy.
             Some(Remainder::Both)
@@ -209,7 +209,7 @@ impl SyncService {
                 if mine.covers(&theirs) && earlier.map_or(is_copy, |earlier| theirs.covers(&earlier)) {
                     return Ok(Remainder::Neither);
                 }
-                if let Some(remainder) = mine.remainder(&theirs, &self.replica) {
+                if let Some(remainder) = mine.remainder(&theirs, actor_of(link), &self.replica) {
                     let has_arrived = match remainder {
                         Remainder::Theirs => {
                             self.await_replacement(link, &theirs, began, || ready(outline())).await

@@ -204,7 +204,7 @@ fn merge_with(
     mut forward: impl FnMut(&Bytes),
 ) -> Taken {
     let mut taken = Taken::default();
-    let refused_keys = replica.capacity().refuses();
+    let refused_keys = replica.capacity_for(sender.actor).refuses();
     let floor = replica.store.floor_time();
     let settled_ms = replica.clock.now_ms().saturating_sub(SETTLED_AFTER.as_millis() as u64);
     let mut side_by_side = Vec::with_capacity(PREFETCH_LIMIT);

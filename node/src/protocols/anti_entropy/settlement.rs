@@ -55,7 +55,7 @@ impl SyncService {
 
     fn settlement(&self, peer: &Peer, stage: Stage) -> Settlement {
         let store = &self.replica.store;
-        let capacity = version_6::capacity_for(peer, self.replica.capacity());
+        let capacity = version_6::capacity_for(peer, self.replica.capacity_for(actor_of(peer)));
         let has_evicted = store.has_evicted_keys();
         let horizon = if stage == Stage::Repair && has_evicted { store.highest_horizon() } else { Hlc::ZERO };
         let mut reports = Vec::new();

@@ -58,7 +58,7 @@ impl SyncSession {
             self.basis.common.proves() && !(is_routine && replica.progress().needs_repair(self.peer));
         report.shown = !is_routine && mine.asked >= *began;
         if !is_routine && theirs.asked > Hlc::ZERO {
-            replica.filling.lock().record_filled(&self.basis.slots);
+            replica.filling.lock().record_copy(self.peer, &self.basis.slots);
         }
         if !is_routine {
             replica.progress().handle_pulled(self.peer, theirs.asked);

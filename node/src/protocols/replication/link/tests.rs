@@ -102,7 +102,7 @@ fn track(replica: &Replica, peer: &Replica) -> ActorId {
 }
 
 fn track_with_capacity(replica: &Replica, peer: &Replica) {
-    let (actor, capacity) = (track(replica, peer), peer.capacity());
+    let (actor, capacity) = (track(replica, peer), peer.capacity_for(replica.store.actor()));
     replica.progress().set_capacity(actor, capacity);
 }
 

@@ -1,6 +1,6 @@
 //! Keeps the list of the other owners and their confirmations current, and tracks which slots are still being copied.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
@@ -32,6 +32,8 @@ pub(crate) struct Filling {
     pub(crate) untouched: SlotSet,
     /// All slots of the latest fill, until the owners change after its end.
     pub(crate) gained: SlotSet,
+    /// The peers from which this node has copied since it last gained slots.
+    sources: BTreeSet<ActorId>,
     /// Whether copying is in progress. Stays `true` until the node has caught up.
     is_active: bool,
     /// The configuration and the owners for which slots were last assigned.
@@ -48,6 +50,7 @@ impl Default for Filling {
             unfilled: SlotSet::all(),
             untouched: SlotSet::all(),
             gained: SlotSet::all(),
+            sources: BTreeSet::new(),
             is_active: true,
             assigned: None,
             alone_until: Hlc::ZERO,
@@ -62,6 +65,15 @@ impl Filling {
         self.gained = if self.is_active { &self.gained | slots } else { self.unfilled.clone() };
         self.is_active = true;
         self.untouched = &self.untouched | slots;
+        self.sources.clear();
+    }
+
+    /// Records that a peer has sent all its keys in the slots that both nodes hold.
+    pub(crate) fn record_copy(&mut self, source: ActorId, slots: &SlotSet) {
+        self.record_filled(slots);
+        if self.is_active {
+            self.sources.insert(source);
+        }
     }
 
     pub(crate) fn record_filled(&mut self, slots: &SlotSet) {
@@ -245,11 +257,12 @@ impl Replica {
         self.filling.lock().is_active
     }
 
-    /// Returns the memory state to report to peers. A node that is still copying its slots accepts
-    /// everything.
-    pub(crate) fn capacity(&self) -> Capacity {
+    /// Returns the memory state to report to a peer. A node that is being filled takes every key of each peer once. It
+    /// may wait long for its admission, and a full node would evict the same keys after each repair.
+    pub(crate) fn capacity_for(&self, peer: ActorId) -> Capacity {
         let capacity = self.store.capacity();
-        if self.is_filling() { capacity.taking_all() } else { capacity }
+        let filling = self.filling.lock();
+        if filling.is_active && !filling.sources.contains(&peer) { capacity.taking_all() } else { capacity }
     }
 
     /// Returns the time up to which a peer has received, or been purged of, everything that this node holds.
@@ -278,16 +291,22 @@ mod tests {
     use crate::replica::progress::MayLack;
 
     #[test]
-    fn node_may_lack_keys_only_while_it_copies_no_slots() {
+    fn node_takes_every_key_of_each_peer_once_after_it_gains_slots() {
         let replica = engine_within(1, 1_000_000, 1_000_000);
+        let [source, other] = [2, 3].map(ActorId::new);
+        let may_lack = || [source, other].map(|peer| replica.capacity_for(peer).may_lack);
         let slots = |slots: &[u16]| slots.iter().copied().collect::<SlotSet>();
-        assert_eq!(replica.capacity(), Capacity { is_limited: true, ..Capacity::default() });
+        assert_eq!(replica.capacity_for(source), Capacity { is_limited: true, ..Capacity::default() });
         replica.filling.lock().finish();
-        assert_eq!(replica.capacity().may_lack, MayLack::AnyKey);
+        assert_eq!(may_lack(), [MayLack::AnyKey; 2]);
+
         replica.filling.lock().gain(&slots(&[1, 2]));
-        replica.filling.lock().record_filled(&slots(&[2, 3]));
-        assert_eq!(replica.capacity().may_lack, MayLack::Nothing);
+        replica.filling.lock().record_copy(source, &slots(&[2, 3]));
+        assert_eq!(may_lack(), [MayLack::AnyKey, MayLack::Nothing]);
         assert_eq!(replica.filling.lock().unfilled, slots(&[1]));
+
+        replica.filling.lock().gain(&slots(&[4]));
+        assert_eq!(may_lack(), [MayLack::Nothing; 2]);
     }
 
     #[test]
