@@ -195,3 +195,25 @@ fn member_length_is_limited_like_key_length() {
     assert_eq!(client.say("SCARD k").number(), Some(1));
     assert_eq!(client.say("EXISTS z").number(), Some(0));
 }
+
+/// With a lookup of every member in every key, these commands would take far longer than a client waits.
+#[test]
+fn difference_with_many_small_keys_visits_each_key_once() {
+    const MEMBERS: usize = 60_000;
+    const KEYS: usize = 20_000;
+    let (_door, mut client) = Door::with_client();
+    for numbers in Vec::from_iter(0..MEMBERS).chunks(1_000) {
+        client.say(&format!(
+            "SADD all{}",
+            String::from_iter(numbers.iter().map(|number| format!(" {number}")))
+        ));
+    }
+    for numbers in Vec::from_iter(0..KEYS).chunks(1_000) {
+        client.say_all(&Vec::from_iter(numbers.iter().map(|number| format!("SADD only:{number} {number}"))));
+    }
+
+    let others = String::from_iter((0..KEYS).map(|number| format!(" only:{number}")));
+    for command in ["SDIFFSTORE rest".to_owned(), format!("ZDIFFSTORE rest {}", KEYS + 1)] {
+        assert_eq!(client.say(&format!("{command} all{others}")).number(), Some((MEMBERS - KEYS) as i64));
+    }
+}

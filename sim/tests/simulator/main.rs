@@ -26,6 +26,7 @@ mod key_stream;
 mod keyspace_costs;
 mod lagging_owners;
 mod large_differences;
+mod library_costs;
 mod lite_nodes;
 mod loads;
 mod memory_storage;

@@ -48,7 +48,11 @@ impl Rpc for LibraryExchange {
 
 /// One change. Unlike a comparison, it does not list the other libraries.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct LibraryChange(Catalog);
+pub(crate) struct LibraryChange {
+    news: Catalog,
+    /// Whether the receiver must pass it on before it replies, because the sender cannot reach every member.
+    is_passed_on: bool,
+}
 
 impl Rpc for LibraryChange {
     const KIND: u8 = 103;
@@ -150,16 +154,21 @@ impl LibraryService {
     }
 
     /// Sends a change to all connected members. A member that does not answer gets it later.
-    pub(crate) async fn spread(&self, change: Catalog) {
-        let peers = self.peers.met();
-        if self.peers.misses_members() || !peers.iter().all(LibraryChange::is_supported_by) {
-            return self.compare_with_all().await;
+    pub(crate) async fn spread(&self, news: Catalog) {
+        let change = LibraryChange { news, is_passed_on: self.peers.misses_members() };
+        self.send(&change, &self.peers.met()).await;
+    }
+
+    async fn send(&self, change: &LibraryChange, peers: &[Peer]) {
+        join_all(peers.iter().map(|peer| self.peers.unless_silent(peer, self.send_to(change, peer)))).await;
+    }
+
+    async fn send_to(&self, change: &LibraryChange, peer: &Peer) {
+        if LibraryChange::is_supported_by(peer) {
+            _ = change.transfer(peer, REPLY_TIMEOUT).await;
+        } else {
+            self.compare(peer, change.is_passed_on).await;
         }
-        let change = LibraryChange(change);
-        join_all(
-            peers.iter().map(|peer| self.peers.unless_silent(peer, change.transfer(peer, REPLY_TIMEOUT))),
-        )
-        .await;
     }
 
     /// Compares the libraries with those of all connected members.
@@ -203,6 +212,12 @@ impl LibraryService {
         }
     }
 
+    fn peers_other_than(&self, sender: &PeerInfo) -> Vec<Peer> {
+        let mut others = self.peers.met();
+        others.retain(|peer| *peer.node() != sender.node);
+        others
+    }
+
     /// Merges a peer's changes, and returns whether any was new. Later changes are stamped above them, so they must
     /// not be in the future.
     fn accept(&self, news: Catalog) -> Result<bool, PeerError> {
@@ -213,8 +228,18 @@ impl LibraryService {
 }
 
 impl Serve<LibraryChange> for LibraryService {
-    async fn serve(self: &Arc<Self>, _: &PeerInfo, change: LibraryChange) -> Result<(), RequestRefused> {
-        self.accept(change.0).map(drop).map_err(unavailable)
+    async fn serve(
+        self: &Arc<Self>,
+        from: &PeerInfo,
+        LibraryChange { news, is_passed_on }: LibraryChange,
+    ) -> Result<(), RequestRefused> {
+        let onward = is_passed_on.then(|| LibraryChange { news: news.clone(), is_passed_on: false });
+        if self.accept(news).map_err(unavailable)?
+            && let Some(change) = onward
+        {
+            self.send(&change, &self.peers_other_than(from)).await;
+        }
+        Ok(())
     }
 }
 
@@ -225,8 +250,7 @@ impl Serve<LibraryExchange> for LibraryService {
         LibraryExchange { has, news, is_passed_on }: LibraryExchange,
     ) -> Result<LibraryExchange, RequestRefused> {
         if self.accept(news).map_err(unavailable)? && is_passed_on {
-            let mut others = self.peers.met();
-            others.retain(|peer| *peer.node() != from.node);
+            let others = self.peers_other_than(from);
             join_all(others.iter().map(|peer| self.peers.unless_silent(peer, self.compare(peer, false))))
                 .await;
         }
