@@ -12,8 +12,7 @@ use crate::protocols::eviction::EvictionHost;
 impl Runtime {
     pub(super) async fn removal_loop(self: Arc<Self>) {
         self.snapshots.start_decided().await;
-        let has_seeds = !self.addresses.seeds.is_empty();
-        self.services.removal.run_rounds(has_seeds, |event| self.replica.emit(event)).await;
+        self.services.removal.run_rounds(|event| self.replica.emit(event)).await;
     }
 
     pub(super) async fn spent_shares_loop(self: Arc<Self>) {

@@ -18,7 +18,7 @@ use crate::base::worker;
 use crate::protocols::peers::{Jobs, Peers, actor_of};
 use crate::replica::Replica;
 use crate::replica::report::events::Event;
-use crate::replica::state::removal::{Members, ProgressRound};
+use crate::replica::state::removal::ProgressRound;
 use crate::replica::store::Pressure;
 
 /// The time between two rounds: usually, when tombstones may soon need their room, and when they do.
@@ -65,19 +65,16 @@ impl RemovalService {
     }
 
     /// Never returns. `emit` receives the events about removals without some members.
-    pub(crate) async fn run_rounds(self: &Arc<Self>, has_seeds: bool, emit: impl Fn(Event)) {
+    pub(crate) async fn run_rounds(self: &Arc<Self>, emit: impl Fn(Event)) {
         let mut synced = BTreeMap::new();
         let mut reported = None;
         let mut floor = Hlc::ZERO;
         let mut pause = PRESSED_TICK;
         loop {
             let peers = self.peers.track_owners();
-            let round = self.replica.remover().begin_round(
-                &self.removal_members(&peers, has_seeds),
-                self.tombstones_limit,
-                Instant::now(),
-            );
-            self.replica.store.set_may_drop_shares(self.replica.remover().knows_data_holders());
+            let members =
+                Vec::from_iter(peers.iter().map(|peer| (actor_of(peer), self.invalidation.acked_by(peer))));
+            let round = self.replica.remover().begin_round(&members, self.tombstones_limit, Instant::now());
             self.progress.poll(&peers, PollReason::Removal { is_waiting: round.is_waiting });
             if round.needs_repairs {
                 self.repair_for_removal(&peers, round.pressure, &mut synced);
@@ -99,13 +96,6 @@ impl RemovalService {
                 Pressure::High | Pressure::Overfull => continue,
             };
             let _ = timeout(tick - pause, self.replica.removals.wanted.notified()).await;
-        }
-    }
-
-    fn removal_members(&self, peers: &[Peer], has_seeds: bool) -> Members {
-        Members {
-            connected: peers.iter().map(|peer| (actor_of(peer), self.invalidation.acked_by(peer))).collect(),
-            has_seeds,
         }
     }
 

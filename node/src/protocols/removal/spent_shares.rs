@@ -29,10 +29,6 @@ impl RemovalService {
         let mut pause = PAUSE;
         loop {
             sleep(pause).await;
-            if !self.replica.store.may_drop_shares() {
-                continue;
-            }
-
             let began = Instant::now();
             let mut sweep = self.replica.remover().begin_share_sweep();
             let listed = self.list_spent_shares(&sweep, &mut last_slot).await;

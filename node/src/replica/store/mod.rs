@@ -33,7 +33,6 @@ mod tag_index;
 mod versions;
 
 use std::ops::{Deref, DerefMut};
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
@@ -121,7 +120,6 @@ pub(crate) struct Store {
     pub(crate) slots: HeldSlots,
     standstill: Arc<Standstill>,
     slot_locks: SlotLocks,
-    may_drop_shares: AtomicBool,
     pruned: PrunedDots,
     removed: RemovedRecords,
     open_writes: OpenWrites,
@@ -183,7 +181,6 @@ impl Store {
             slots: HeldSlots::new(),
             standstill: Arc::default(),
             slot_locks: SlotLocks::default(),
-            may_drop_shares: AtomicBool::new(false),
             pruned: PrunedDots::default(),
             removed: RemovedRecords::default(),
             open_writes: OpenWrites::default(),

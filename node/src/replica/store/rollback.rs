@@ -66,7 +66,6 @@ impl Restorer<'_> {
             // These take effect only together with the merged writes.
             pruned: _,
             removed: _,
-            may_drop_shares: _,
             // The configuration and the settings decide these.
             slots: _,
             places: _,

@@ -161,7 +161,7 @@ impl Engine {
         if has_record && !rules.slides {
             let rewritten = self.rewrite(key, &[], false, now_ms, shortcut, &mut |draft, _| {
                 let is_covered = (rules.ttl_ms.is_none() || draft.is_visible())
-                    && (!store.may_drop_shares() || draft.drop_own_shares(minted))
+                    && draft.drop_own_shares(minted)
                     && draft.ground(kind, || (store.floor(key), store.contributed_until()));
                 if is_covered {
                     change(&mut Editor::Draft { draft, clock, limits: self.limits(), now_ms });

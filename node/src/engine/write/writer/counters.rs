@@ -36,7 +36,7 @@ impl Writer<'_> {
         let stamp = contents.latest();
         let delta = self.delta.as_mut().filter(|delta| delta.latest() == stamp);
         let has_contributed = (self.whole || delta.is_some()) && stamp.actor == self.store.actor();
-        if has_contributed && self.store.may_drop_shares() {
+        if has_contributed {
             contents.drop_own_shares(Origin { stamp, unbroken_since: contents.unbroken_since() }, delta);
         }
     }

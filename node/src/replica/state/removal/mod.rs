@@ -37,7 +37,7 @@ use floor::{Absences, DrainedFloor, Floor};
 use former_slots::FormerSlots;
 pub(crate) use owners::{Filling, NEW_OWNER_GRACE};
 use reports::WriterReport;
-pub(crate) use round::{Members, ProgressRound};
+pub(crate) use round::ProgressRound;
 pub(crate) use share_sweep::ShareSweep;
 pub(crate) use streams::LoggedTime;
 
@@ -67,7 +67,7 @@ pub(crate) struct Removals {
 struct State {
     marks: Marks,
     coverage: WriterCoverage,
-    /// The other incarnations that may hold data, or `None` until this node has reached its cluster.
+    /// The other incarnations that may hold data, or `None` before the first round.
     members: Option<Vec<ActorId>>,
     /// Whether a sweep of spent shares waits for the members.
     is_sweeping: bool,
@@ -77,8 +77,6 @@ struct State {
     floor: Floor,
     drained_floor: DrainedFloor,
     former: Option<FormerSlots>,
-    /// The local time of the latest round in which this node had seeds, but knew neither a cluster nor a member.
-    unjoined_at: Hlc,
     reports: BTreeMap<ActorId, WriterReport>,
     /// The copied slots in this node's latest report, and those in the reports of the awaited members.
     own_copied: Option<SlotSet>,

@@ -30,13 +30,8 @@ const SLOW_MS: u64 = 5_000;
 /// Under pressure, a member is repaired if it lacks another writer's writes for this long.
 const PRESSED_LAG_MS: u64 = 1_000;
 
-/// The other members at the start of a round.
-pub(crate) struct Members {
-    /// The connected members, each with the number of the last invalidation that it has acknowledged.
-    pub(crate) connected: Vec<(ActorId, u64)>,
-    /// Whether this node has seeds, and so may have a cluster that it has not reached.
-    pub(crate) has_seeds: bool,
-}
+/// The connected members at the start of a round, each with the number of the last invalidation that it has acknowledged.
+type Members = [(ActorId, u64)];
 
 /// The decisions of a round.
 #[derive(Debug, Clone, Copy)]
@@ -85,12 +80,6 @@ impl State {
     fn removable_until(&self, floor: Hlc, lacks_room: bool) -> Hlc {
         if lacks_room { self.removable.max(floor) } else { self.removable }
     }
-
-    /// Returns the time before which invalidations may go, if the known members have those before `until`. What a node
-    /// agreed with itself before it reached its cluster does not count, unless the invalidations need their room.
-    pub(super) fn shared_until(&self, until: Hlc, lacks_room: bool) -> Hlc {
-        if until > self.unjoined_at || lacks_room { until } else { Hlc::ZERO }
-    }
 }
 
 impl Remover<'_> {
@@ -133,7 +122,7 @@ impl Remover<'_> {
         state.complete = if lacks_members { agreed } else { agreed.max(ripe.floor) };
         state.removable = if has_waited { state.complete.max(ripe.floor) } else { state.complete };
 
-        self.track_data_holders(state, members, owners, clock);
+        state.members = Some(owners);
         let reach = Reach { agreed, floor, lacks_members };
         self.retire_invalidations(state, members, reach, urgency.invalidations_lack_room, clock);
         let forces = state.overfull.is_some_and(|since| now - since >= OVERFULL_LIMIT);
@@ -171,15 +160,6 @@ impl Remover<'_> {
         urgency
     }
 
-    fn track_data_holders(&self, state: &mut State, members: &Members, owners: Vec<ActorId>, clock: Hlc) {
-        if members.has_seeds && owners.is_empty() && self.replica.cluster.lock().configuration().is_none() {
-            state.unjoined_at = clock;
-            state.members = None;
-        } else {
-            state.members = Some(owners);
-        }
-    }
-
     fn retire_invalidations(
         &self,
         state: &State,
@@ -189,11 +169,11 @@ impl Remover<'_> {
         clock: Hlc,
     ) {
         let invalidations = self.replica.store.invalidations();
-        invalidations.retire(state.shared_until(reach.agreed, lacks_room), u64::MAX, false, clock);
+        invalidations.retire(reach.agreed, u64::MAX, false, clock);
 
         // An invalidation that is not acknowledged may be missing on a member, unless all have agreed.
-        let acknowledged = members.connected.iter().map(|(_, number)| *number).min().unwrap_or(u64::MAX);
-        let until = state.shared_until(state.removable_until(reach.floor, lacks_room), lacks_room);
+        let acknowledged = members.iter().map(|(_, number)| *number).min().unwrap_or(u64::MAX);
+        let until = state.removable_until(reach.floor, lacks_room);
         invalidations.retire(until, acknowledged, reach.lacks_members, clock);
         invalidations.forget_floors(state.removable, clock);
     }
@@ -215,7 +195,7 @@ impl Remover<'_> {
 
     /// Returns whether anything on this node waits for the writers' reports.
     fn needs_reports(&self, state: &State, members: &Members) -> bool {
-        let has_returned = members.connected.iter().any(|(member, _)| state.absences.is_left_behind(*member));
+        let has_returned = members.iter().any(|(member, _)| state.absences.is_left_behind(*member));
         self.replica.store.tombstones() > 0
             || self.replica.store.invalidations().has_any()
             || has_returned
@@ -224,7 +204,7 @@ impl Remover<'_> {
 
     /// Updates the absent members. Returns all other members that may hold data, and how long to await absent ones.
     fn track_absences(&self, state: &mut State, members: &Members) -> (Vec<ActorId>, Option<Duration>) {
-        let is_connected = |owner: &ActorId| members.connected.iter().any(|(member, _)| member == owner);
+        let is_connected = |owner: &ActorId| members.iter().any(|(member, _)| member == owner);
         let (configured, accept_loss_after) = {
             let cluster = self.replica.cluster.lock();
             // A rollback restores the keys that this node lacks, so a minority must keep its tombstones.

@@ -51,11 +51,6 @@ impl State {
 }
 
 impl Remover<'_> {
-    /// Returns whether this node has reached its cluster, and so knows which other incarnations may hold data.
-    pub(crate) fn knows_data_holders(&self) -> bool {
-        self.removals.state.lock().members.is_some()
-    }
-
     pub(crate) fn begin_share_sweep(&self) -> ShareSweep {
         let state = self.removals.state.lock();
         let watermarks = self.replica.progress().watermarks();

@@ -166,16 +166,3 @@ fn idle_writer_is_asked_once_more_after_the_owners_have_changed() {
     ask_at(999_000);
     assert!(!is_due());
 }
-
-#[test]
-fn invalidations_of_a_node_that_has_not_reached_its_seeds_wait_for_a_later_agreement_or_for_room() {
-    for has_seeds in [false, true] {
-        let node = engine_at(1, 1_000_000);
-        node.engine().set_plain("key", "value");
-        let made = node.clock.latest();
-        node.remover().begin_round(&Members { connected: Vec::new(), has_seeds }, 100, Instant::now());
-        let (later, state) = (Hlc::from_parts(1_000_001, 0), node.removals.state.lock());
-        assert_eq!(state.shared_until(made, false), if has_seeds { Hlc::ZERO } else { made });
-        assert_eq!([state.shared_until(made, true), state.shared_until(later, false)], [made, later]);
-    }
-}

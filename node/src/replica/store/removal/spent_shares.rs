@@ -1,24 +1,12 @@
 //! Finds and drops the shares that removed increments leave in live keys.
 //! [`progress`](crate::replica::state::removal) decides which of them may go.
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use bytes::Bytes;
 use rumour_crdt::{Entry, SpentShares};
 
 use crate::replica::store::{SHARDS, SLOTS_PER_SHARD, Store};
 
 impl Store {
-    /// Returns whether shares may be dropped. A node keeps them until it has reached its cluster.
-    #[inline]
-    pub(crate) fn may_drop_shares(&self) -> bool {
-        self.may_drop_shares.load(Relaxed)
-    }
-
-    pub(crate) fn set_may_drop_shares(&self, may_drop: bool) {
-        self.may_drop_shares.store(may_drop, Relaxed);
-    }
-
     /// Returns the served slots that may have spent shares, in order.
     pub(crate) fn slots_with_spent_shares(&self) -> Vec<usize> {
         let of_shard = |index: usize| {
@@ -56,8 +44,7 @@ impl Store {
         let is_needed =
             has_any && record.is_some_and(|record| record.has_spent_shares() && record.is_shown(now_ms));
         // A foreign copy that its writer has kept may continue a share.
-        let is_safe =
-            self.may_drop_shares() && self.slots.served.contains(slot) && !self.slots.copied.contains(slot);
+        let is_safe = self.slots.served.contains(slot) && !self.slots.copied.contains(slot);
         if !is_needed || !is_safe {
             return;
         }
