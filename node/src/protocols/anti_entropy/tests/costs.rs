@@ -64,7 +64,7 @@ async fn session_costs_match_the_snapshot() {
             "4 requests, 1 entries sent, 1 received, 353 bytes beside them",
             "4 requests, 10 entries sent, 10 received, 855 bytes beside them",
             "4 requests, 1000 entries sent, 1000 received, 41607 bytes beside them",
-            "31 requests, 0 entries sent, 100000 received, 3344973 bytes beside them",
+            "28 requests, 0 entries sent, 100000 received, 3326476 bytes beside them",
         ];
         assert_eq!(costs(100_000), many);
     }
