@@ -6,7 +6,7 @@ mod rollbacks;
 mod volume;
 mod workers;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 
 use bytes::Bytes;
@@ -48,6 +48,8 @@ pub(crate) struct Ledger {
     /// For each key, the rank of the highest dead record that a node has removed.
     removed: BTreeMap<Bytes, (Stamp, Stamp)>,
     removals: Removals,
+    /// The keys of the journal whose records a node has removed without an absent member.
+    forced_markers: BTreeSet<Bytes>,
     /// When a node last reported each slot as lost.
     lost_slots: BTreeMap<u16, Instant>,
     /// When a node last skipped the member that grants loads because that member did not respond in time, or
@@ -106,6 +108,7 @@ impl Ledger {
             unanswered: BTreeMap::new(),
             removed: BTreeMap::new(),
             removals: Removals::default(),
+            forced_markers: BTreeSet::new(),
             lost_slots: BTreeMap::new(),
             granter_silent: None,
             watches: BTreeMap::new(),
@@ -259,6 +262,9 @@ impl Ledger {
         let is_dead = why == Removal::Released || entry.kind(now_ms).is_none();
         require(is_dead, "only dead entries are removed", || format!("{}: {entry:?}, {why:?}", show(key)))?;
         self.removals.count(why);
+        if why == Removal::Forced && is_journal(key) {
+            self.forced_markers.insert(Bytes::copy_from_slice(key));
+        }
         if why != Removal::Released {
             let rank = Face::of(entry).rank();
             let highest = self.removed.entry(Bytes::copy_from_slice(key)).or_insert(rank);
@@ -270,6 +276,11 @@ impl Ledger {
     /// Returns whether some node has removed a dead record of the key with at least this rank.
     pub(crate) fn is_removed(&self, key: &[u8], rank: (Stamp, Stamp)) -> bool {
         self.removed.get(key).is_some_and(|removed| rank <= *removed)
+    }
+
+    /// Returns whether a node has forgotten a write of this key to its source without an absent member.
+    pub(crate) fn has_forced_marker(&self, key: &[u8]) -> bool {
+        self.forced_markers.iter().any(|marker| marker.ends_with(key))
     }
 
     pub(crate) fn removals(&self) -> Removals {
