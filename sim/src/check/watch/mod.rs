@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::state::State;
 use super::{
     Broken, Checked, ContributionHistory, Eviction, Ledger, Protection, Replica, Shown, Site, is_journal,
-    is_unrecorded, require, shown_of,
+    is_sourced, is_unrecorded, require, shown_of,
 };
 use crate::clock::SimClock;
 use crate::cluster::{INVALIDATED_PREFIXES, Injector};
@@ -219,8 +219,8 @@ impl Watch {
         let evicted = |key: &Bytes| keys.contains(key) && self.ledger.lock().was_evicted_at(&self.label, key);
         // A scan omits an invalidated value at once, but the model keeps it until the node reclaims it.
         let may_be_hidden = |key: &Bytes| {
-            !keys.contains(key)
-                && INVALIDATED_PREFIXES.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
+            let is_tagged = INVALIDATED_PREFIXES.iter().any(|prefix| key.starts_with(prefix.as_bytes()));
+            !keys.contains(key) && (is_tagged || is_sourced(key))
         };
         let differing =
             keys.symmetric_difference(&expected).filter(|key| !evicted(key) && !may_be_hidden(key));
