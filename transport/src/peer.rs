@@ -89,6 +89,12 @@ impl Peer {
         self.0.connection.rtt()
     }
 
+    /// Returns the shortest round-trip time that this connection has measured.
+    #[must_use]
+    pub fn least_rtt(&self) -> Duration {
+        self.0.connection.min_rtt()
+    }
+
     /// Returns about when a frame of more than 64 KiB last made progress, in either direction. A frame that this
     /// node sends on its channel counts only when it starts.
     #[must_use]

@@ -11,12 +11,10 @@ use std::str::FromStr;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Route {
-    /// The node that receives a command executes it, except for scripts, blocking commands, and writes to lists and
-    /// streams.
+    /// Only the commands that cannot merge are routed, such as conditional writes, pops, scripts and writes to lists.
     #[default]
     Local,
-    /// Conditional writes, increments, pops, moves, in-place edits, transactions that write, and all commands
-    /// after `WATCH` are routed.
+    /// Every write is routed.
     Decisions,
     /// Every command with keys is routed, including reads.
     All,

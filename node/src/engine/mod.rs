@@ -60,7 +60,7 @@ pub use read::versioned::VersionedValue;
 pub use remote::consistency_levels::Levels;
 pub use remote::fetch::PinGuard;
 pub(crate) use remote::forwarding::Forwarded;
-pub(crate) use remote::unseen::Unseen;
+pub(crate) use remote::inbound::Dependency;
 pub use slots::SlotRange;
 pub(crate) use strong::{StrongError, StrongRequest};
 pub(crate) use types::group_writer::{GROUP_ITEM_BYTES, GroupWriter};

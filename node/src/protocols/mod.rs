@@ -32,7 +32,6 @@ pub(crate) mod tracking;
 pub(crate) mod waiting;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use eviction::EvictionService;
 use rumour_transport::NodeId;
@@ -88,8 +87,6 @@ pub(crate) struct Services {
     pub(crate) long_scripts: Arc<LongScriptService>,
     pub(crate) clients: Arc<ClientService>,
     pub(crate) execution_lock: Arc<ExecutionLock>,
-    /// Whether the log has named the setting `route`.
-    pub(crate) has_suggested_routing: Arc<AtomicBool>,
 }
 
 impl Services {
@@ -120,7 +117,6 @@ impl Services {
             clients: Arc::new(ClientService::new(&peers)),
             routing,
             execution_lock: Arc::new(ExecutionLock::new(peers.replica.clone())),
-            has_suggested_routing: Arc::default(),
             loading: Arc::new(LoadingService::new(&peers, invalidation.clone(), forwarding.clone())),
             tracking: Arc::new(TrackingService::new(&peers, reads.clone())),
             removal: Arc::new(RemovalService::new(

@@ -38,7 +38,6 @@ impl ReignScoped for Services {
             execution_lock: _,
             #[cfg(feature = "scripts")]
                 long_scripts: _,
-            has_suggested_routing: _,
             // A new connection is sent no earlier message.
             pubsub: _,
             // A script is found by its hash, and has no effect until a client runs it.

@@ -1,10 +1,9 @@
 //! Tests routing on clusters of in-process nodes, through their Redis ports.
 
-use std::io::Write;
 use std::num::NonZeroU16;
+use std::sync::Barrier;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Barrier, Mutex};
 use std::thread;
 use std::time::Duration;
 
@@ -264,12 +263,12 @@ fn connection_overrides_namespace_which_overrides_node() {
             .namespace(NamespaceSettings::new("pages", "page:").route(Route::Local))
     });
     let (door, mut client) = (&nodes[1], nodes[1].client());
-    let requests = ["GET k", "SET k 1", "INCR k", "GET session:k", "INCR page:k"];
+    let requests = ["GET k", "SET k 1", "INCR k", "GET session:k", "INCR page:k", "SETNX page:k 1"];
     for (route, expected) in [
-        ("default", [false, false, true, true, false]),
-        ("local", [false; 5]),
-        ("decisions", [false, false, true, false, true]),
-        ("all", [true; 5]),
+        ("default", [false, true, true, true, false, true]),
+        ("local", [false, false, false, false, false, true]),
+        ("decisions", [false, true, true, false, true, true]),
+        ("all", [true; 6]),
     ] {
         client.say(&format!("RUMOUR.ROUTE {route}"));
         assert_eq!(client.say("RUMOUR.ROUTE").text(), route);
@@ -385,43 +384,4 @@ fn single_node_executes_commands_without_an_election() {
     let door = Door::open_on(|node| node.route(Route::All), |_| {});
     assert_eq!(door.client().say_all(&["SET k 1 NX", "INCR k"]), [line("+OK"), line(":2")]);
     assert_eq!(door.node.status().routing, None);
-}
-
-/// A log in memory.
-#[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<u8>>>);
-
-impl Write for Log {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().unwrap().write(bytes)
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-}
-
-#[test]
-#[cfg(feature = "cli")]
-fn first_unrouted_decision_logs_a_hint() {
-    // With a single dispatcher, `tracing` disables an event that another thread reaches first.
-    let _second_dispatcher = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
-    for decision in ["SET k v NX", "SET k v IFEQ w", "SETNX k v", "WATCH k", "MSETNX k v", "HSETNX h f v"] {
-        let (nodes, log) = (Nodes::start(2, |node| node), Log::default());
-        let writer = log.clone();
-        let _logging = tracing::subscriber::set_default(
-            tracing_subscriber::fmt().with_writer(move || writer.clone()).finish(),
-        );
-        let mut connection = rumour::internals::LocalServer::new(nodes[0].node.engine()).connect();
-        let mut hints_after = |request: &str| {
-            nodes[0].runtime.block_on(connection.exchange(format!("{request}\r\n").as_bytes()));
-            String::from_utf8_lossy(&log.0.lock().unwrap()).matches("--route all").count()
-        };
-        let routed = format!("RUMOUR.ROUTE ALL\r\n{decision}\r\nRESET");
-        assert_eq!(
-            ["SET a 1", &routed, decision, decision].map(&mut hints_after),
-            [0, 0, 1, 1],
-            "{decision}"
-        );
-    }
 }

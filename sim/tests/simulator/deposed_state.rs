@@ -267,3 +267,26 @@ fn node_without_a_majority_refuses_every_shared_change() {
         },
     );
 }
+
+#[test]
+fn node_that_cannot_answer_a_read_changes_no_library() {
+    const LOAD: &str = "FUNCTION LOAD #!lua^name=kept\nredis.register_function{function_name='kept',callback=function()return(1)end,flags={'no-writes'}}";
+    for delay_ms in [2_200, 3_500, 6_000] {
+        simulate(
+            3,
+            |_, builder| builder,
+            move |cluster, nodes| async move {
+                call(&cluster, nodes[0], LOAD).await;
+                cluster.cut(Cut::BothWays, &nodes[2..], &nodes[..2]);
+                sleep(SECOND / 1_000 * delay_ms).await;
+
+                let changes = ["FUNCTION FLUSH", "MULTI; FUNCTION DELETE kept; EXEC"];
+                let replies = join_all(changes.map(|change| send(&cluster, nodes[2], change))).await;
+                assert!(replies.iter().all(|reply| reply.is_empty() || reply.contains('-')), "{replies:?}");
+
+                heal(&cluster).await;
+                assert_everywhere(&cluster, "FCALL_RO kept 0", ":1").await;
+            },
+        );
+    }
+}

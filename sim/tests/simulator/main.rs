@@ -31,6 +31,7 @@ mod lite_nodes;
 mod loads;
 mod memory_storage;
 mod notifications;
+mod ordering;
 mod parts;
 mod pause;
 mod pipelines;

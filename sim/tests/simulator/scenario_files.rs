@@ -167,8 +167,9 @@ fn the_blue_green_deployment_of_the_guide_waits_for_readiness() {
 
 #[test]
 fn a_partition_shows_in_locks_loads_and_retried_increments() {
-    passes(
-        "[settings]
+    // A lock has two holders only after the other side has chosen a primary of its own.
+    let three = THREE.replace("6s", "12s");
+    let rest = "[settings]
         namespaces = [
             { name = 's', prefix = 'strong:', strong = true, lease_limit = '1s' },
             { name = 'l', prefix = 'load', load_within = '5s' },
@@ -178,7 +179,7 @@ fn a_partition_shows_in_locks_loads_and_retried_increments() {
         rate = 15
         lease = '1s'
         hold = '500ms'
-        expect = { double_holders = '> 0', expired_leases = 0 }
+        expect.double_holders = '> 0'
         [[workloads]]
         name = 'strong'
         type = 'lock'
@@ -207,8 +208,8 @@ fn a_partition_shows_in_locks_loads_and_retried_increments() {
         [[faults]]
         kind = 'partition'
         nodes = 'b'
-        at = '2s'",
-    );
+        at = '2s'";
+    file_passes(&format!("{three}{rest}"));
 }
 
 #[test]

@@ -112,7 +112,7 @@ pub struct Cache {
     engine: Engine,
     /// Whether `get_with` calls its loader directly while the cache is unavailable.
     loads_when_unavailable: bool,
-    /// Whether all calls follow the route of their key, and not only conditional writes.
+    /// Whether calls follow the route of their key. Those that cannot merge go to the primary in any case.
     is_routed: bool,
 }
 
@@ -155,8 +155,8 @@ impl Cache {
     }
 
     /// Returns a handle whose calls follow the [route](crate::Route) of their key, as Redis commands do. The key's
-    /// primary executes increments under `Decisions`, and all reads and writes under `All`. Conditional writes
-    /// follow the route with every handle. Loads, and plain values with a source, are not routed.
+    /// primary executes all writes under `Decisions`, and also all reads under `All`. It executes conditional writes
+    /// with every handle and route. Loads, and plain values with a source, are not routed.
     ///
     /// A routed call fails with [`CacheError::NoPrimary`] after 10 to 20 s without a primary.
     ///

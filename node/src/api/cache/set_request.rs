@@ -112,17 +112,16 @@ impl<'a> SetRequest<'a> {
         self
     }
 
-    /// Writes only if the key does not exist. This is not a lock: two nodes that write concurrently may both
-    /// find the key absent and both return `true`. The later write wins.
+    /// Writes only if the key does not exist. The key's primary decides that, so a race has one winner while all nodes
+    /// are connected. Both sides of a partition can still succeed.
     ///
-    /// If the key's [route](crate::Route) is not `Local`, its primary decides this condition and
-    /// [`if_present`](Self::if_present). A race then has one winner while all nodes are connected.
+    /// The write fails with [`CacheError::NoPrimary`] after 10 to 20 s without a primary.
     pub fn if_absent(mut self) -> Self {
         self.if_exists = Some(false);
         self
     }
 
-    /// Writes only if the key exists, whatever its type. Another node may delete it concurrently.
+    /// Writes only if the key exists, whatever its type. The primary decides that, as for [`if_absent`](Self::if_absent).
     pub fn if_present(mut self) -> Self {
         self.if_exists = Some(true);
         self

@@ -171,10 +171,11 @@ impl SessionStore for CacheStore {
             }
             record.id = Id::default();
         }
-        while !self.write(record, ttl)?.if_absent().await.map_err(failure)? {
+        // No other node draws the same random id at this moment, so a login need not wait for a primary.
+        while self.cache.cached(self.key(&record.id).as_bytes()).await.map_err(failure)?.is_some() {
             record.id = Id::default();
         }
-        Ok(())
+        self.write(record, ttl)?.await.map(drop).map_err(failure)
     }
 
     async fn save(&self, record: &Record) -> Result<()> {

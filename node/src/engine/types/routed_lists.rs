@@ -15,7 +15,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::base::worker;
 use crate::cluster::slot::slot_of;
-use crate::engine::{Access, End, Engine, Levels, PinGuard};
+use crate::engine::{Access, Dependency, End, Engine, Levels, PinGuard};
+use crate::protocols::forwarding::InboundBarrier;
 use crate::protocols::routing::{CLAIM_PATIENCE, HOLD_LIMIT, Job, JobId, JobKind, JobResult};
 use crate::replica::clock::RoutedWrites;
 use crate::replica::error::{CacheError, Failure};
@@ -111,6 +112,10 @@ impl Engine {
         operation: &ListOperation,
         began: Instant,
     ) -> Result<Option<ListReply>, CacheError> {
+        if self.lead(&operation.key).is_some() {
+            self.check_list_operation(operation)?;
+            self.await_earlier_writes(operation).await;
+        }
         while !self.routing().is_overdue(began) {
             self.check_list_operation(operation)?;
             if let Some(visit) = self.visit_keys(operation).await {
@@ -129,6 +134,7 @@ impl Engine {
         let deadline = Instant::now() + CLAIM_PATIENCE;
         operation.waiter = job.extension.waiter;
         operation.is_return = job.extension.is_return;
+        engine.await_earlier_writes(&operation).await;
         while self.may_lead() {
             let Some(visit) = self.visit_keys(&operation).await else { break };
             if let Some(result) = engine.execute_as_primary(&operation, job.extension.id, visit).await {
@@ -196,6 +202,14 @@ impl Engine {
             ListChange::MoveTo(_) => self.check_memory(),
             ListChange::Remove { value, .. } => self.limits().check_value(value.len()),
             ListChange::PopFront | ListChange::PopBack | ListChange::Trim(_) => Ok(()),
+        }
+    }
+
+    async fn await_earlier_writes(&self, operation: &ListOperation) {
+        let barriers =
+            operation.keys().filter_map(|key| self.inbound_barrier(key, Dependency::Value, true, || false));
+        if let Some(barrier) = barriers.reduce(InboundBarrier::union) {
+            self.forwarding().pass_inbound_barrier(barrier).boxed().await;
         }
     }
 

@@ -1,13 +1,14 @@
 //! Forwards commands, transactions and Rust calls to an owner of their keys, so that their cost does not depend on the
 //! size of those keys. An update runs at most once. If no owner executes a command, the caller fetches its keys.
 //!
-//! Routing builds on this service: it shares the [gate], the [probes](prober) and the [payloads](payload).
+//! Routing builds on this service: it shares the [gate], the [inbound barrier](inbound), the [probes](prober) and the [payloads](payload).
 
 mod answer;
 mod commands;
 mod exchange;
 mod executors;
 mod gate;
+mod inbound;
 mod links;
 mod messages;
 mod payload;
@@ -38,6 +39,7 @@ use crate::replica::Replica;
 
 pub(crate) use commands::{ForwardedAnswer, ForwardedCommands};
 pub(crate) use gate::{ExecutingNode, SlotVisit, UNDECLARED_SLOT};
+pub(crate) use inbound::InboundBarrier;
 pub(crate) use messages::{
     AwaitDelivery, AwaitReplication, Execute, Executed, ForwardedOutcome, HasMerged, Outcomes, Work,
 };
@@ -61,6 +63,8 @@ pub(crate) struct ForwardingService {
     pub(crate) gate: Arc<gate::Gate>,
     /// By the peer's incarnation.
     probers: Mutex<BTreeMap<u64, Arc<Prober>>>,
+    /// By the peer's incarnation, and by whether the rounds are for all members.
+    inbound: Mutex<BTreeMap<(u64, bool), Arc<inbound::InboundLog>>>,
     payloads: Mutex<payload::Payloads>,
     /// Held while the owners are asked to spread their updates, so that callers share these requests.
     spreading: tokio::sync::Mutex<()>,
@@ -80,6 +84,7 @@ impl ForwardingService {
             links: Mutex::default(),
             gate: Arc::default(),
             probers: Mutex::default(),
+            inbound: Mutex::default(),
             payloads: Mutex::default(),
             spreading: tokio::sync::Mutex::default(),
         });
@@ -171,5 +176,6 @@ impl ForwardingService {
     pub(crate) fn drop_closed_connections(&self) {
         self.links.lock().all.retain(|link| link.peer.is_open());
         self.probers.lock().retain(|_, prober| prober.peer.is_open());
+        self.inbound.lock().retain(|_, log| log.peer.is_open());
     }
 }

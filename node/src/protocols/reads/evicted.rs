@@ -24,7 +24,7 @@ use crate::replica::progress::{OwnerCopy, RecallAnswers, RecallVerdict};
 
 /// How long a suspect owner may take to answer, in addition to three round trips. A plain read waits no longer for
 /// any owner, because a miss does no harm.
-pub(super) const OWNER_TIMEOUT: Duration = LAG_LIMIT;
+const OWNER_TIMEOUT: Duration = LAG_LIMIT;
 /// How long confirmations may take to show that a copy is current, in addition to six round trips.
 const CONFIRMATION_TIMEOUT: Duration = LAG_LIMIT.saturating_mul(3);
 
@@ -256,7 +256,7 @@ impl ReadService {
     }
 
     /// Waits until a peer answers a probe, or is disconnected.
-    pub(super) async fn await_probe(&self, incarnation: u64) {
+    async fn await_probe(&self, incarnation: u64) {
         while let Some(peer) = self.peers.by_incarnation(incarnation)
             && Probe.send(&peer, QUICK_REPLY_TIMEOUT).await.is_err()
         {

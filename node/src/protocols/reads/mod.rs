@@ -31,7 +31,6 @@ mod respond;
 mod scan;
 mod search;
 mod transfers;
-mod unseen;
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -86,8 +85,6 @@ pub(crate) struct ReadService {
     large: Mutex<Large>,
     /// The owners that left a recall unanswered, and are skipped until they answer a probe.
     probes: Jobs<ActorId>,
-    /// Like `probes`, for requests about unseen keys. These wait so briefly that recalls must still ask the owners.
-    late_owners: Jobs<ActorId>,
     /// The writers that are being asked for their positions.
     prompts: Jobs<ActorId>,
     turns: Mutex<positions::ComparisonLocks>,
@@ -107,7 +104,6 @@ impl ReadService {
             paces: Default::default(),
             large: Default::default(),
             probes: Default::default(),
-            late_owners: Jobs::default(),
             prompts: Default::default(),
             turns: Default::default(),
             scans: scan::Scans::default(),

@@ -101,6 +101,11 @@ impl RoutingService {
         }
     }
 
+    /// Returns whether the primary of all keys would answer a write of this node now.
+    pub(crate) async fn reaches_primary(self: &Arc<Self>) -> bool {
+        self.is_available(0, 2).await
+    }
+
     async fn is_available(self: &Arc<Self>, slot: u16, hops: u8) -> bool {
         let primary = match self.primary(slot) {
             Primary::Here(term) => return self.could_confirm(term.mandate),

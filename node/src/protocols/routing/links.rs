@@ -139,6 +139,10 @@ impl BatchSender for JobSender {
         Some(with(&mut self.link.upgrade()?.queue.lock()))
     }
 
+    fn due_commands(&self) -> usize {
+        self.with_queue(|queue| queue.due(Instant::now()).iter().map(Vec::len).sum()).unwrap_or(0)
+    }
+
     async fn deliver(&self, mut batch: JobBatch, _: Patience, taken_at: Instant) {
         if !self.responds().await {
             close_silent(&self.prober.peer);

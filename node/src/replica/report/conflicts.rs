@@ -11,35 +11,24 @@ use tokio::sync::broadcast;
 use crate::base::lock_order::Mutex;
 use crate::replica::namespace::Namespaces;
 use crate::replica::report::events::{ConflictReport, ConflictSide, Event, Events};
-use crate::replica::report::status::Warning;
 
 /// Maximum number of incarnations whose node names are remembered. Beyond it, the incarnation with the lowest
 /// number is forgotten, and its writes are reported without a name.
 const WRITERS_LIMIT: usize = 4096;
 /// The time within which a write reaches the owners of its key, unless the network is partitioned or slow.
 const PROPAGATION_MS: u64 = 500;
-/// How long the status warns after an edit of a string was lost.
-const WARNING_MS: u64 = 3_600_000;
 
 /// Counts conflicts and sends them to event subscribers.
 pub(crate) struct ConflictLog {
     namespaces: Arc<Namespaces>,
     counts: Mutex<BTreeMap<Arc<str>, u64>>,
     writers: Mutex<BTreeMap<ActorId, NodeId>>,
-    /// The namespace and the time of the latest lost edit of a string.
-    lost_edit: Mutex<Option<(Arc<str>, u64)>>,
     events: broadcast::Sender<Event>,
 }
 
 impl ConflictLog {
     pub(crate) fn new(namespaces: Arc<Namespaces>, events: broadcast::Sender<Event>) -> Self {
-        Self {
-            namespaces,
-            counts: Mutex::default(),
-            writers: Mutex::default(),
-            lost_edit: Mutex::default(),
-            events,
-        }
+        Self { namespaces, counts: Mutex::default(), writers: Mutex::default(), events }
     }
 
     /// Records the node name of an incarnation, so that reports can attribute its writes.
@@ -85,26 +74,6 @@ impl ConflictLog {
             losing: side(&conflict.losing),
             winning: side(&conflict.winning),
         }
-    }
-
-    /// Records that a conflict has involved an edit of the string under `key`.
-    pub(crate) fn record_lost_edit(&self, key: &[u8], now_ms: u64) {
-        *self.lost_edit.lock() = Some((self.namespaces.now().of(key), now_ms));
-    }
-
-    /// Returns the warning about lost edits, if there was one recently.
-    pub(crate) fn warning(&self, now_ms: u64) -> Option<Warning> {
-        let (namespace, at_ms) = self.lost_edit.lock().clone()?;
-        (now_ms.saturating_sub(at_ms) < WARNING_MS).then(|| {
-            Warning::new(
-                format!(
-                    "edits of a string, such as APPEND or SETBIT, were lost in the namespace {namespace}, because \
-                     several nodes changed it at once"
-                ),
-                "Set --route decisions on all nodes, or --route all if clients also SET these keys. A namespace \
-                 can have its own route. `rumour conflicts --follow` on that node shows further conflicts.",
-            )
-        })
     }
 
     /// Returns the number of conflicts so far, by namespace.
@@ -158,14 +127,6 @@ mod tests {
         assert_eq!(overwriter(&later, 20_000 + PROPAGATION_MS), Some(ActorId::new(2)));
         assert_eq!(overwriter(&later, 20_001 + PROPAGATION_MS), None, "the network was cut or slow");
         assert_eq!(overwriter(&arrived_last, 20_000), None, "the old value was on its way for long");
-    }
-
-    #[test]
-    fn warning_about_lost_edits_ends_after_an_hour() {
-        let log = ConflictLog::new(Arc::new(Namespaces::new(&[])), broadcast::channel(1).0);
-        log.record_lost_edit(b"key", 1);
-        assert!(log.warning(WARNING_MS).is_some());
-        assert_eq!(log.warning(WARNING_MS + 1), None);
     }
 
     #[tokio::test]

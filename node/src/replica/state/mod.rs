@@ -12,7 +12,6 @@ mod journal;
 pub(crate) mod limits;
 mod lite;
 mod loading;
-mod lost_edits;
 mod near_reads;
 mod new;
 mod on_change;

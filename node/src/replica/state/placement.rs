@@ -103,7 +103,7 @@ impl Replica {
     }
 
     /// Returns whether `writer` does not hold a key, so that its plain sets have seen no earlier write.
-    pub(super) fn sets_blindly(&self, key: &[u8], writer: ActorId) -> bool {
+    fn sets_blindly(&self, key: &[u8], writer: ActorId) -> bool {
         let cluster = self.cluster.lock();
         is_lite(writer.get()) || cluster.is_partial() && !cluster.is_held_by(slot_of(key), writer.get())
     }

@@ -222,9 +222,6 @@ impl Replica {
             {
                 self.counters.conflicts.add(merged.conflicts as u64);
                 self.conflicts.record(key, merged);
-                if self.is_edit_conflict(key, merged) {
-                    self.conflicts.record_lost_edit(key, self.clock.wall_ms());
-                }
             }
             Applied::Collected(_) => self.counters.collected_again.add(1),
             Applied::Merged(_)

@@ -144,7 +144,6 @@ impl StatusSource {
             read(&mut status);
         }
         status.warnings = status.find_warnings(now_ms);
-        status.warnings.extend(replica.conflicts.warning(replica.clock.wall_ms()));
         status.warnings.extend(membership_warnings(&replica.cluster.lock()));
         status
     }

@@ -8,7 +8,7 @@ use rumour_crdt::Stamp;
 
 use super::Store;
 
-/// Keys that share a bucket displace each other, which only lets some conflicts go unrecognised.
+/// Keys that share a bucket displace each other, which at worst makes sync send a string twice.
 const BUCKETS: u64 = 8192;
 
 /// The sequence number of each key's latest edit, by the hash of the key. It is allocated at the first edit.

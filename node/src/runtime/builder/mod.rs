@@ -193,7 +193,7 @@ impl NodeBuilder {
     }
 
     /// Sets which commands of this node's Redis clients are executed by the primary of their keys. A namespace
-    /// or a connection can override it. Conditional Rust writes follow it too, and other calls do so through
+    /// or a connection can override it. Rust calls follow it through
     /// [`Cache::routed`](crate::Cache::routed). Default [`Route::Local`].
     pub fn route(mut self, route: Route) -> Self {
         self.route = route;

@@ -226,9 +226,8 @@ pub struct RunArgs {
     /// How long a stop may hand over slots and writes that the remaining nodes need [default: 25s]
     #[arg(long, env = "RUMOUR_HANDOVER_TIMEOUT", value_name = "TIME", value_parser = Trimmed(time))]
     pub handover_timeout: Option<humantime::Duration>,
-    /// Which Redis commands the primary of their keys executes: local for only scripts, blocking commands and
-    /// writes to lists and streams, decisions also for conditional writes, increments and transactions, or all to
-    /// behave like one Redis [default: local]
+    /// Which Redis commands the primary of their keys executes: local for only those that cannot merge, such as
+    /// SET NX, pops and scripts, decisions for all writes, or all to behave like one Redis [default: local]
     #[arg(long, env = "RUMOUR_ROUTE", value_name = "ROUTE", value_parser = Trimmed(Route::from_str))]
     pub route: Option<Route>,
     /// Which sides of a network partition execute routed commands: continue for all sides, or majority, which

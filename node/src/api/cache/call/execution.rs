@@ -58,6 +58,14 @@ pub(super) async fn execute(
         engine.check_memory()?;
     }
 
+    let is_absent = || match call {
+        Call::Update(Update::ExpireField(field, _)) => !engine.shows_fields(key, &[field]),
+        _ => !engine.shows(key),
+    };
+    if let Some(barrier) = engine.inbound_barrier(key, call.dependency(), role.is_primary(), is_absent) {
+        engine.forwarding().pass_inbound_barrier(barrier).boxed().await;
+    }
+
     let writes = access == Access::Write;
     // A separate handle confirms only the writes of this call.
     let mut own = writes.then(|| engine.at(engine.levels()));
@@ -157,14 +165,5 @@ async fn prepare(
         Some(pins) if level == Consistency::One => pins,
         _ => engine.prepare_for([key], intent, level).await?,
     };
-
-    let unseen = match call {
-        Call::Update(Update::Expire(_)) => engine.unseen(key, &[]),
-        Call::Update(Update::ExpireField(field, _)) => engine.unseen(key, &[field]),
-        _ => None,
-    };
-    if let Some(unseen) = unseen.filter(|_| pins.check(key).is_ok()) {
-        engine.ask_owners(&[unseen], None).await;
-    }
     Ok(Some(pins))
 }

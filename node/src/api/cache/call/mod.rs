@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Cache;
 use crate::base::route::Route;
-use crate::engine::{Access, Sibling, VersionedValue};
+use crate::engine::{Access, Dependency, Sibling, VersionedValue};
 use crate::replica::error::CacheError;
 use execution::{Role, execute};
 pub(super) use query::{Order, Query};
@@ -85,6 +85,15 @@ impl Call<'_> {
         match self {
             Self::Update(_) | Self::Turn(_, TurnStep::Write { .. }) => Access::Write,
             Self::Query(_) | Self::Turn(..) => Access::Read,
+        }
+    }
+
+    #[inline]
+    fn dependency(&self) -> Dependency {
+        match self {
+            Self::Query(_) | Self::Turn(_, TurnStep::Release) => Dependency::Nothing,
+            Self::Update(update) => update.dependency(),
+            Self::Turn(..) => Dependency::Value,
         }
     }
 
@@ -159,13 +168,15 @@ impl Cache {
     pub(super) fn routes(&self, key: &[u8], call: &Call<'_>) -> bool {
         let needed = match call {
             Call::Turn(..) => Route::Local,
-            Call::Update(Update::Set(set)) if set.if_exists.is_some() => Route::Decisions,
+            Call::Update(update) if update.dependency() == Dependency::Value => Route::Local,
             _ if !self.is_routed => return false,
             // A read through a source needs the local copy.
             Call::Query(Query::Value) if self.engine.needs_source(key, false) => return false,
-            Call::Update(update) if update.is_increment() => Route::Decisions,
-            _ => Route::All,
+            Call::Update(_) => Route::Decisions,
+            Call::Query(_) => Route::All,
         };
-        self.engine.route_of(key) >= needed && self.engine.needs_primary()
+        // The primary may lack this node's source.
+        let needs_own_source = || matches!(call, Call::Update(_)) && self.engine.goes_to_source(key);
+        self.engine.route_of(key) >= needed && self.engine.needs_primary() && !needs_own_source()
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Reply;
 use crate::api::cache::access::expiry_ms;
-use crate::engine::{Condition, Edit, Editor, Engine, SetExpiry, SetOptions, Writer};
+use crate::engine::{Condition, Dependency, Edit, Editor, Engine, SetExpiry, SetOptions, Writer};
 use crate::replica::error::CacheError;
 use crate::replica::store::invalidations::Basis;
 
@@ -16,6 +16,7 @@ use crate::replica::store::invalidations::Basis;
 pub(in crate::api::cache) enum Update<'a> {
     Set(SetValue),
     Delete,
+    /// Drops a cached value that a read cannot decode. A race only causes another load, so it needs no primary.
     DeleteIfEqual(Bytes),
     Expire(Option<Duration>),
     Add(i64),
@@ -44,8 +45,15 @@ pub(in crate::api::cache) struct SetValue {
 }
 
 impl Update<'_> {
-    pub(super) fn is_increment(&self) -> bool {
-        matches!(self, Self::Add(_) | Self::AddFloat(_) | Self::AddToField(..) | Self::AddToScore(..))
+    #[inline]
+    pub(super) fn dependency(&self) -> Dependency {
+        match self {
+            Self::Set(SetValue { if_exists: Some(_), .. }) => Dependency::Value,
+            Self::Expire(_) => Dependency::Key,
+            Self::ExpireField(..) => Dependency::Fields,
+            Self::Remove(..) => Dependency::Elements,
+            _ => Dependency::Nothing,
+        }
     }
 
     pub(super) fn deletes(&self) -> bool {

@@ -252,18 +252,13 @@ impl<'a> Writer<'a> {
         self.rules.compresses = false;
         self.set(value.freeze(), SetExpiry::Keep);
         self.edits = edits;
-        self.mark_as_edit();
+        if let Some(entry) = self.state.as_ref() {
+            self.store.note_edit(self.key, entry.stamp());
+        }
         if is_conditional {
             self.mark_conditional();
         }
         self.tag(tags.unwrap_or_default());
-    }
-
-    /// Records that the value that was just [set](Self::set) was computed from the key's previous value.
-    pub(crate) fn mark_as_edit(&self) {
-        if let Some(entry) = self.state.as_ref() {
-            self.store.note_edit(self.key, entry.stamp());
-        }
     }
 
     /// Deletes the key, and returns whether it had a value. A key without a value gets a tombstone too, because an

@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use super::{
     Action, BlockTimeout, Channels, Command, Control, GroupReader, Handler, Introspection, KeyUse, Keys,
-    Repeatable, Routing, SourceUse, StrongUse, TargetDatabase,
+    Repeatable, SourceUse, StrongUse, TargetDatabase,
 };
-use crate::engine::Engine;
+use crate::engine::{Dependency, Engine};
 use crate::ports::redis::protocol::{Args, OwnedArgs};
 use crate::ports::redis::session::Session;
 use crate::replica::waiters::Interest;
@@ -32,7 +32,7 @@ impl Command {
             stores_result: false,
             never_queued: false,
             deletes: false,
-            asks_owners: None,
+            depends_on: None,
             blind_write: None,
             extra_key_positions: None,
             reads_before: None,
@@ -40,7 +40,7 @@ impl Command {
             pattern_option: |_| None,
             reads_all: None,
             is_short: |_, _| false,
-            routing: Routing::WithAll,
+            is_routable: None,
             block_timeout: None,
             before_blocking: None,
             interest: |_| Some(Interest::Take),
@@ -113,23 +113,12 @@ impl Command {
     /// Marks the command as storing, under one key, a result computed from a consistent view of other keys.
     pub(crate) const fn stores_result(mut self) -> Self {
         self.stores_result = true;
-        self.exclusive().reads_before(Self::sources)
+        self.exclusive().reads_before(Self::sources).depends_on_value()
     }
 
     /// Marks the command as executed immediately even in an open transaction.
     pub(crate) const fn never_queued(mut self) -> Self {
         self.never_queued = true;
-        self
-    }
-
-    /// Marks a command that must not miss a key which is still on its way here, such as `EXPIRE`.
-    pub(crate) const fn asks_owners(self) -> Self {
-        self.asks_owners_if(|_| true)
-    }
-
-    /// Like [`asks_owners`](Self::asks_owners), for some requests.
-    pub(crate) const fn asks_owners_if(mut self, asks: fn(Args<'_>) -> bool) -> Self {
-        self.asks_owners = Some(asks);
         self
     }
 
@@ -191,32 +180,30 @@ impl Command {
         self.key_use(|_, _| KeyUse::ReadWrite)
     }
 
-    /// Marks the command as one whose effect always depends on the current value.
-    pub(crate) const fn decides(self) -> Self {
-        self.decides_if(|_| true)
-    }
-
-    /// Sets the test for requests whose effect depends on the current value.
-    pub(crate) const fn decides_if(mut self, decides: fn(Args<'_>) -> bool) -> Self {
-        self.routing = Routing::Decides(decides);
+    /// Sets what the effect of each request depends on.
+    pub(crate) const fn depends_on(mut self, dependency: fn(Args<'_>) -> Dependency) -> Self {
+        self.depends_on = Some(dependency);
         self
     }
 
-    /// Marks the command as executed by the primary under every `route` setting.
-    pub(crate) const fn always_routed(mut self) -> Self {
-        self.routing = Routing::Always;
-        self
+    /// Marks the command as one that cannot merge, so that the primary executes it.
+    pub(crate) const fn depends_on_value(self) -> Self {
+        self.depends_on(|_| Dependency::Value)
+    }
+
+    /// Marks the command as a removal of elements.
+    pub(crate) const fn depends_on_elements(self) -> Self {
+        self.depends_on(|_| Dependency::Elements)
     }
 
     /// Marks the command as executed by the node that receives it, under every `route` setting.
-    pub(crate) const fn never_routed(mut self) -> Self {
-        self.routing = Routing::Never;
-        self
+    pub(crate) const fn never_routed(self) -> Self {
+        self.routable_if(|_| false)
     }
 
     /// Sets the test for requests that a primary can execute. The node that receives any other executes it.
     pub(crate) const fn routable_if(mut self, is_routable: fn(Args<'_>) -> bool) -> Self {
-        self.routing = Routing::WithAllIf(is_routable);
+        self.is_routable = Some(is_routable);
         self
     }
 

@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::base::operations::OperationGroup;
-use crate::engine::{Access, Engine, Intent};
+use crate::engine::{Access, Dependency, Engine, Intent};
 use crate::ports::redis::protocol::{Args, CommandResult, OwnedArgs, Reply};
 use crate::ports::redis::session::Session;
 use crate::replica::waiters::Interest;
@@ -57,22 +57,6 @@ pub(crate) enum Control {
     Reset,
 }
 
-/// The settings under which a command is sent to the primary of its keys.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Routing {
-    /// With no setting: the node that receives the command executes it.
-    Never,
-    /// Only with `route = all`.
-    WithAll,
-    /// Like `WithAll` for the requests that pass the test, and like `Never` for the others.
-    WithAllIf(fn(Args<'_>) -> bool),
-    /// Also with `route = decisions`, if the test says that the request's effect depends on the current
-    /// value, so that two nodes could decide differently.
-    Decides(fn(Args<'_>) -> bool),
-    /// With every setting.
-    Always,
-}
-
 /// One row of the command table.
 #[derive(Debug)]
 pub(crate) struct Command {
@@ -104,8 +88,9 @@ pub(crate) struct Command {
     pub(crate) never_queued: bool,
     /// Whether the command deletes its keys unconditionally. Only the reply depends on their values.
     pub(crate) deletes: bool,
-    /// Tests whether a request asks the owners for its key, or its hash fields, if they are absent here.
-    pub(crate) asks_owners: Option<fn(Args<'_>) -> bool>,
+    /// Returns what the effect of a request depends on, which decides where it runs and what it waits for. `None` means
+    /// nothing.
+    depends_on: Option<fn(Args<'_>) -> Dependency>,
     /// Tests whether a request is a blind write, which does not depend on the current values of its keys.
     /// `None` means never.
     blind_write: Option<fn(Args<'_>) -> bool>,
@@ -121,7 +106,9 @@ pub(crate) struct Command {
     reads_all: Option<bool>,
     /// Tests whether a request visits few elements, although the command may read all.
     pub(crate) is_short: fn(&Engine, Args<'_>) -> bool,
-    pub(crate) routing: Routing,
+    /// Tests whether a primary can execute a request. The node that receives any other executes it. `None` means that
+    /// the command's flags and keys say it.
+    pub(crate) is_routable: Option<fn(Args<'_>) -> bool>,
     /// Finds the timeout of a blocking request, if it is not an argument in seconds.
     pub(crate) block_timeout: Option<BlockTimeout>,
     /// Rewrites a blocking request once, after its keys have been fetched and before its first attempt.
@@ -173,10 +160,22 @@ impl Command {
         self.has(flag::READONLY) && self.categories & category::SCRIPTING == 0
     }
 
-    /// Returns whether the command may need a primary, or may block, under every `route` setting.
+    /// Returns what the effect of a request depends on. A request with a wrong number of arguments has no effect.
     #[inline]
-    pub(crate) fn is_coordinated(&self) -> bool {
-        matches!(self.routing, Routing::Always) || self.has(flag::BLOCKING)
+    pub(crate) fn dependency(&self, args: Args<'_>) -> Dependency {
+        self.depends_on.filter(|_| self.accepts(args.len())).map_or(Dependency::Nothing, |of| of(args))
+    }
+
+    /// Returns whether some requests of the command have a [dependency](Self::dependency).
+    #[inline]
+    pub(crate) fn may_depend(&self) -> bool {
+        self.depends_on.is_some()
+    }
+
+    /// Returns whether a request may need a primary, or may block, under every `route` setting.
+    #[inline]
+    pub(crate) fn is_coordinated(&self, args: Args<'_>) -> bool {
+        self.has(flag::BLOCKING) || self.dependency(args) == Dependency::Value
     }
 
     /// Returns whether a request changes keys, scripts, functions or settings that the nodes share.
@@ -202,7 +201,7 @@ impl Command {
     /// Returns whether some requests of the command are not routed under any `route` setting.
     #[inline]
     pub(crate) fn may_stay_unrouted(&self) -> bool {
-        matches!(self.routing, Routing::Never | Routing::WithAllIf(_))
+        self.is_routable.is_some()
     }
 
     /// Returns whether a request may have `len` arguments, including the name.
@@ -219,7 +218,8 @@ impl Command {
     /// Returns whether the command may leave a tombstone where this node had no key.
     #[inline]
     pub(crate) fn may_delete_absent(&self) -> bool {
-        self.deletes || self.stores_result || self.asks_owners.is_some()
+        let removes_key = self.categories & category::COLLECTIONS == 0 && !self.has(flag::DENYOOM);
+        self.stores_result || self.has(flag::WRITE) && removes_key
     }
 
     /// Returns whether a request is a write that does not depend on the current values of its keys.

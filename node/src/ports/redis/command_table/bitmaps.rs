@@ -1,6 +1,7 @@
 //! Commands about bitmaps.
 
 use super::common::one_key;
+use crate::engine::Dependency;
 use crate::ports::redis::command::category::BITMAP;
 use crate::ports::redis::command::flag::{DENYOOM, FAST, READONLY, WRITE};
 use crate::ports::redis::command::{Command, KeyUse, Keys};
@@ -19,7 +20,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc(GROUP, "3.2.0", EDIT, "Reads, sets and increments integers that are packed into a string.")
         .reads_before(|_, args| usize::from(!bitfield::writes(args)))
         .key_use(|args, _| if bitfield::writes(args) { KeyUse::ReadWrite } else { KeyUse::Read })
-        .decides_if(bitfield::writes)
+        .depends_on(|args| Dependency::Value.when(bitfield::writes(args)))
         .event(|_, _| "setbit")
         .run(bitfield::bitfield),
     one_key("bitfield_ro", -2, READONLY | FAST, BITMAP)
@@ -36,7 +37,6 @@ pub(super) static COMMANDS: &[Command] = &[
         .stores_result()
         // The handler writes directly, so it cannot be prepared from snapshots.
         .reads_all(false)
-        .decides()
         .event(|_, _| "set")
         .run(bitop::bitop),
     one_key("bitpos", -3, READONLY, BITMAP)
@@ -48,6 +48,6 @@ pub(super) static COMMANDS: &[Command] = &[
     one_key("setbit", 4, WRITE | DENYOOM, BITMAP)
         .doc(GROUP, "2.2.0", EDIT, "Writes one bit of a string and returns the previous bit.")
         .returns_content()
-        .decides()
+        .depends_on_value()
         .run(bit::setbit),
 ];

@@ -59,14 +59,10 @@ pub(super) fn pops_from(args: Args<'_>, side: &str) -> bool {
     is(1, side) || is(2, "count") && is(3, side)
 }
 
-/// Returns whether `word` is an option that makes a write depend on the current value.
-pub(super) fn is_condition(word: &[u8]) -> bool {
-    is_any(word, &["nx", "xx", "gt", "lt", "incr"])
-}
-
-/// Returns whether a request like `EXPIRE` has a condition.
-pub(super) fn has_expiry_condition(args: Args<'_>) -> bool {
-    args.get(3).is_some_and(is_condition)
+/// Returns whether a request like `ZADD` has a condition among the options that follow its key.
+pub(super) fn adds_conditionally(args: Args<'_>) -> bool {
+    let is_condition = |word: &[u8]| is_any(word, &["nx", "xx", "gt", "lt"]);
+    args.from(2).find(|word| !is_any(word, &["ch", "incr"])).is_some_and(is_condition)
 }
 
 /// Returns the use of a key in a request that reads its first key and may store a result under a second.

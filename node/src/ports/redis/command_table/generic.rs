@@ -1,10 +1,10 @@
 //! Commands for keys of any type.
 
 use super::common::{
-    ALL_SHARDS, MULTI_SHARD, SUM, UNORDERED, UNSTABLE, container, has_expiry_condition, help, one_key,
-    writes_later_keys,
+    ALL_SHARDS, MULTI_SHARD, SUM, UNORDERED, UNSTABLE, container, help, one_key, writes_later_keys,
 };
 use super::cost;
+use crate::engine::Dependency;
 use crate::ports::redis::command::category::{DANGEROUS, KEYSPACE, LIST, SET, SORTED_SET};
 use crate::ports::redis::command::flag::{DENYOOM, FAST, MOVABLE_KEYS, MOVES_VALUE, READONLY, WRITE};
 use crate::ports::redis::command::{Command, KeyUse, Keys, SourceUse, StrongUse, TargetDatabase};
@@ -18,10 +18,7 @@ const SORT: &str = "O(N log N + M * G) for N elements, M of them in the result, 
 
 /// Returns the row of a command that sets the expiry of a key.
 const fn expiring(name: &'static str) -> Command {
-    one_key(name, -3, WRITE | FAST, KEYSPACE)
-        .asks_owners()
-        .decides_if(has_expiry_condition)
-        .event(|_, _| "expire")
+    one_key(name, -3, WRITE | FAST, KEYSPACE).depends_on(|_| Dependency::Key).event(|_, _| "expire")
 }
 
 /// Returns the row of a subcommand of `OBJECT`.
@@ -39,7 +36,6 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::TWO)
         .stores_result()
         .key_use(writes_later_keys)
-        .decides()
         .target_database(TargetDatabase::InOption)
         .event(|_, _| "copy_to")
         .run(copy::copy),
@@ -78,14 +74,14 @@ pub(super) static COMMANDS: &[Command] = &[
         .rewritten_keys(Keys::TWO)
         .exclusive()
         .returns_content()
-        .decides()
+        .depends_on_value()
         .target_database(TargetDatabase::InArgument)
         .event(|_, at| ["move_from", "move_to"][at.min(1)])
         .run(rename::move_key),
     container("object", "generic", "2.2.3", "Inspects how a key is stored and used.").containing(OBJECT),
     one_key("persist", 2, WRITE | FAST, KEYSPACE)
         .doc("generic", "2.2.0", cost::CONSTANT, "Stops a key from expiring.")
-        .asks_owners()
+        .depends_on(|_| Dependency::Key)
         .run(expire::persist),
     expiring("pexpire")
         .doc("generic", "2.6.0", cost::CONSTANT, "Makes a key expire after a number of milliseconds.")
@@ -118,7 +114,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::TWO)
         .exclusive()
         .key_use(|_, at| KeyUse::written(at == 0))
-        .decides()
+        .depends_on_value()
         .event(|_, at| ["rename_from", "rename_to"][at.min(1)])
         .run(rename::rename),
     Command::new("renamenx", 3, WRITE | FAST | MOVES_VALUE, KEYSPACE)
@@ -126,7 +122,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::TWO)
         .exclusive()
         .key_use(|_, at| KeyUse::written(at == 0))
-        .decides()
+        .depends_on_value()
         .event(|_, at| ["rename_from", "rename_to"][at.min(1)])
         .run(rename::renamenx),
     Command::new("scan", -2, READONLY, KEYSPACE)
@@ -151,8 +147,6 @@ pub(super) static COMMANDS: &[Command] = &[
         .stores_result()
         .reads_before(|_, _| 1)
         .key_use(writes_later_keys)
-        // `STORE` writes a list.
-        .always_routed()
         .event(|_, _| "sortstore")
         .run(sort::sort),
     Command::new("sort_ro", -2, READONLY | MOVABLE_KEYS, SET | SORTED_SET | LIST | DANGEROUS)
@@ -160,8 +154,6 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ONE)
         .extra_key_positions(|_| 0..0)
         .pattern_option(pattern_option)
-        // The primary holds the keys that share a hash tag with the sorted key, and this node may not.
-        .decides_if(|args| pattern_option(args).is_some())
         .run(sort::sort_ro),
     Command::new("touch", -2, READONLY | FAST, KEYSPACE)
         .doc("generic", "3.2.1", cost::KEYS, "Marks keys as used and counts those that exist.")

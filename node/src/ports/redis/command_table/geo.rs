@@ -1,7 +1,8 @@
 //! Commands about geospatial indexes.
 
-use super::common::{is_condition, one_key, writes_later_keys};
+use super::common::{adds_conditionally, one_key, writes_later_keys};
 use super::cost;
+use crate::engine::Dependency;
 use crate::ports::redis::command::category::GEO;
 use crate::ports::redis::command::flag::{DENYOOM, MOVABLE_KEYS, READONLY, WRITE};
 use crate::ports::redis::command::{Command, Keys};
@@ -14,7 +15,7 @@ const SEARCH: &str = "O(log N + C + M log M) for M matches among C members near 
 pub(super) static COMMANDS: &[Command] = &[
     one_key("geoadd", -5, WRITE | DENYOOM, GEO)
         .doc(GROUP, "3.2.0", cost::ELEMENTS, "Sets the positions of members and returns how many are new.")
-        .decides_if(|args| args.from(2).take(2).any(is_condition))
+        .depends_on(|args| Dependency::Value.when(adds_conditionally(args)))
         .reads_all(false)
         .event(|_, _| "zadd")
         .run(members::geoadd),
@@ -35,6 +36,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ONE)
         .extra_key_positions(|args| destination_position(args, 6))
         .stores_result()
+        .depends_on(|args| Dependency::Value.when(!destination_position(args, 6).is_empty()))
         .reads_before(|_, _| 1)
         .key_use(writes_later_keys)
         .event(|_, _| "georadiusstore")
@@ -47,6 +49,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ONE)
         .extra_key_positions(|args| destination_position(args, 5))
         .stores_result()
+        .depends_on(|args| Dependency::Value.when(!destination_position(args, 5).is_empty()))
         .reads_before(|_, _| 1)
         .key_use(writes_later_keys)
         .event(|_, _| "georadiusstore")

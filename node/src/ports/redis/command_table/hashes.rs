@@ -1,7 +1,8 @@
 //! Commands about hashes.
 
-use super::common::{UNORDERED, UNSTABLE, has_expiry_condition, one_key};
+use super::common::{UNORDERED, UNSTABLE, one_key};
 use super::cost;
+use crate::engine::Dependency;
 use crate::ports::redis::command::Command;
 use crate::ports::redis::command::category::HASH;
 use crate::ports::redis::command::flag::{DENYOOM, FAST, READONLY, WRITE};
@@ -13,15 +14,13 @@ use crate::ports::redis::commands::strings::set_options::{Options, Verb};
 
 /// Returns the row of a command that sets the expiry of fields.
 const fn expiring(name: &'static str) -> Command {
-    one_key(name, -6, WRITE | DENYOOM | FAST, HASH)
-        .asks_owners()
-        .decides_if(has_expiry_condition)
-        .event(|_, _| "hexpire")
+    one_key(name, -6, WRITE | DENYOOM | FAST, HASH).depends_on(|_| Dependency::Fields).event(|_, _| "hexpire")
 }
 
 pub(super) static COMMANDS: &[Command] = &[
     one_key("hdel", -3, WRITE | FAST, HASH)
         .doc("hash", "2.0.0", cost::ELEMENTS, "Deletes hash fields and returns how many existed.")
+        .depends_on_elements()
         .run(set::hdel),
     one_key("hexists", 3, READONLY | FAST, HASH)
         .doc("hash", "2.0.0", cost::ELEMENT, "Checks whether a hash has a field.")
@@ -47,15 +46,14 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(|session, args, reply| get::all(session, args, reply, Parts::Both)),
     one_key("hgetdel", -5, WRITE | FAST, HASH)
         .doc("hash", "8.0.0", cost::ELEMENTS, "Reads hash fields and deletes them.")
-        .asks_owners()
         .reads_before(|_, _| 1)
         .returns_content()
-        .decides()
+        .depends_on_value()
         .event(|_, _| "hdel")
         .run(extended::hgetdel),
     one_key("hgetex", -5, WRITE | FAST, HASH)
         .doc("hash", "8.0.0", cost::ELEMENTS, "Reads hash fields and can change their expiry.")
-        .asks_owners_if(|args| !args.at(2).eq_ignore_ascii_case(b"fields"))
+        .depends_on(|args| Dependency::Fields.when(!args.at(2).eq_ignore_ascii_case(b"fields")))
         .reads_before(|_, _| 1)
         .returns_content()
         .event(
@@ -72,12 +70,10 @@ pub(super) static COMMANDS: &[Command] = &[
             "Adds an integer to a hash field. Concurrent additions are summed.",
         )
         .returns_content()
-        .decides()
         .run(incr::hincrby),
     one_key("hincrbyfloat", 4, WRITE | DENYOOM | FAST, HASH)
         .doc("hash", "2.6.0", cost::ELEMENT, "Adds a float to a hash field. Concurrent additions are summed.")
         .returns_content()
-        .decides()
         .run(incr::hincrbyfloat),
     one_key("hkeys", 2, READONLY, HASH)
         .doc("hash", "2.0.0", cost::COLLECTION, "Lists the field names of a hash.")
@@ -96,7 +92,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(set::hmset),
     one_key("hpersist", -5, WRITE | FAST, HASH)
         .doc("hash", "7.4.0", cost::ELEMENTS, "Stops hash fields from expiring.")
-        .asks_owners()
+        .depends_on(|_| Dependency::Fields)
         .run(expire::hpersist),
     expiring("hpexpire")
         .doc("hash", "7.4.0", cost::ELEMENTS, "Makes hash fields expire after a number of milliseconds.")
@@ -128,13 +124,15 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(set::hset),
     one_key("hsetex", -6, WRITE | DENYOOM | FAST, HASH)
         .doc("hash", "8.0.0", cost::ELEMENTS, "Writes hash fields with an expiry, or under a condition.")
-        .decides_if(|args| extended::has_options(args, Verb::SetFields, Options::depends))
+        .depends_on(|args| {
+            Dependency::Value.when(extended::has_options(args, Verb::SetFields, Options::depends))
+        })
         .sets_expiry(|args| extended::has_options(args, Verb::SetFields, Options::sets_expiry))
         .event(|_, _| "hset")
         .run(extended::hsetex),
     one_key("hsetnx", 4, WRITE | DENYOOM | FAST, HASH)
         .doc("hash", "2.0.0", cost::ELEMENT, "Writes a hash field unless it exists.")
-        .decides()
+        .depends_on_value()
         .event(|_, _| "hset")
         .run(set::hsetnx),
     one_key("hstrlen", 3, READONLY | FAST, HASH)

@@ -35,5 +35,6 @@ pub(super) static COMMANDS: &[Command] = &[
         .reads_before(|_, args| args.len() - 1)
         .exclusive()
         .event(|_, _| "pfadd")
+        .depends_on_value()
         .run(hyperloglog::pfmerge),
 ];

@@ -26,7 +26,7 @@ const RANGE: &str =
 
 /// Returns the row of a command that changes one list.
 const fn editing(name: &'static str, arity: i8, flags: u32) -> Command {
-    one_key(name, arity, WRITE | flags, LIST).always_routed()
+    one_key(name, arity, WRITE | flags, LIST).depends_on_value()
 }
 
 /// Returns the row of a command that moves an element from its first key to its second.
@@ -36,7 +36,7 @@ const fn moving(name: &'static str, arity: i8, flags: u32) -> Command {
         .exclusive()
         .reads_all(false)
         .key_use(|_, at| KeyUse::written(at == 0))
-        .always_routed()
+        .depends_on_value()
 }
 
 /// Returns the keyspace event for the key of index `at` in a request like `LMOVE`.
@@ -57,7 +57,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .extra_key_positions(|args| counted_keys(args, 2))
         .exclusive()
         .returns_content()
-        .always_routed()
+        .depends_on_value()
         .event(|args, _| if pops_from(args, "left") { "lpop" } else { "rpop" })
         .waits_to(pop::blmpop_interest)
         .run(pop::blmpop),
@@ -71,7 +71,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(BEFORE_TIMEOUT)
         .exclusive()
         .returns_content()
-        .always_routed()
+        .depends_on_value()
         .event(|_, _| "lpop")
         .waits_to(|_| Some(Interest::TakeHead))
         .run(|session, args, reply| pop::pop_first(&session.engine, args, reply, End::Head)),
@@ -85,7 +85,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(BEFORE_TIMEOUT)
         .exclusive()
         .returns_content()
-        .always_routed()
+        .depends_on_value()
         .event(|_, _| "rpop")
         .waits_to(|_| Some(Interest::TakeTail))
         .run(|session, args, reply| pop::pop_first(&session.engine, args, reply, End::Tail)),
@@ -118,7 +118,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc(GROUP, "7.0.0", POP_FIRST, "Takes elements from one end of the first list that exists.")
         .exclusive()
         .returns_content()
-        .always_routed()
+        .depends_on_value()
         .reads_all(false)
         .event(|args, _| if pops_from(args, "left") { "lpop" } else { "rpop" })
         .run(pop::lmpop),

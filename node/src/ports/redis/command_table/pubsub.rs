@@ -29,7 +29,6 @@ pub(super) static COMMANDS: &[Command] = &[
             "O(S + P) on each node, for S subscribers of the channel and P patterns.",
             "Sends a message to the subscribers at all nodes and returns their number.",
         )
-        .decides()
         .channels(Channels::Published)
         .run(|session, args, reply| publish(Audience::Channel, session, args, reply)),
     container("pubsub", GROUP, "2.8.0", "Describes the subscriptions at all nodes.")
@@ -40,7 +39,6 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("spublish", 3, PUBLISHES, 0)
         .doc(GROUP, "7.0.0", "O(S) for S subscribers of the channel.", "Like PUBLISH, for a shard channel.")
         .shard_channels(Keys::ONE)
-        .decides()
         .channels(Channels::Published)
         .run(|session, args, reply| publish(Audience::ShardChannel, session, args, reply)),
     Command::new("ssubscribe", -2, SUBSCRIBES, 0)

@@ -109,6 +109,6 @@ const fn script(name: &'static str, flags: u32, since: &'static str, summary: &'
     .extra_key_positions(|args| counted_keys(args, 2))
     .exclusive()
     .reads_all(false)
-    .always_routed()
+    .depends_on_value()
     .runs_script()
 }

@@ -18,7 +18,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("generic", "2.6.0", cost::COPY, "Stores a value that DUMP encoded, here or in Redis.")
         // The executor looks for a prepared outcome only if a command may take long.
         .reads_all(true)
-        .always_routed()
+        .depends_on_value()
         // The payload may hold a type that the lock group cannot store.
         .strong_use(StrongUse::Refused)
         .run(restore::restore),

@@ -65,7 +65,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys { first: 1, last: 2, step: 1 })
         .exclusive()
         .key_use(|_, at| KeyUse::written(at == 0))
-        .decides()
+        .depends_on_value()
         .event(|_, at| ["srem", "sadd"][at.min(1)])
         .run(add::smove),
     one_key("spop", -2, WRITE | FAST, SET)
@@ -77,7 +77,7 @@ pub(super) static COMMANDS: &[Command] = &[
         )
         .tips(&[UNSTABLE])
         .returns_content()
-        .decides()
+        .depends_on_value()
         .run(pop::spop),
     one_key("srandmember", -2, READONLY, SET)
         .doc(GROUP, "1.0.0", cost::RANDOM, "Picks set members at random.")
@@ -86,6 +86,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(random::srandmember),
     one_key("srem", -3, WRITE | FAST, SET)
         .doc(GROUP, "1.0.0", cost::ELEMENTS, "Removes set members and returns how many existed.")
+        .depends_on_elements()
         .run(add::srem),
     one_key("sscan", -3, READONLY, SET)
         .doc(GROUP, "2.8.0", cost::SCAN, "Lists the members of a set page by page.")

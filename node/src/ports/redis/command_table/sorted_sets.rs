@@ -1,7 +1,8 @@
 //! Commands about sorted sets.
 
-use super::common::{UNSTABLE, has_option, is_condition, one_key, pops_from};
+use super::common::{UNSTABLE, adds_conditionally, has_option, one_key, pops_from};
 use super::cost;
+use crate::engine::Dependency;
 use crate::ports::redis::command::category::SORTED_SET;
 use crate::ports::redis::command::flag::{BLOCKING, DENYOOM, FAST, MOVABLE_KEYS, READONLY, WRITE};
 use crate::ports::redis::command::{Command, KeyUse, Keys, counted_keys};
@@ -29,7 +30,7 @@ pub(super) static COMMANDS: &[Command] = &[
         )
         .extra_key_positions(|args| counted_keys(args, 2))
         .returns_content()
-        .always_routed()
+        .depends_on_value()
         .event(|args, _| if pops_from(args, "min") { "zpopmin" } else { "zpopmax" })
         .waits_to(pop::bzmpop_interest)
         .run(pop::bzmpop),
@@ -42,7 +43,7 @@ pub(super) static COMMANDS: &[Command] = &[
         )
         .keys(Keys { first: 1, last: -2, step: 1 })
         .returns_content()
-        .always_routed()
+        .depends_on_value()
         .event(|_, _| "zpopmax")
         .run(|session, args, reply| pop::pop_first(session, args, reply, End::Highest)),
     Command::new("bzpopmin", -3, WRITE | BLOCKING | FAST, SORTED_SET)
@@ -54,13 +55,13 @@ pub(super) static COMMANDS: &[Command] = &[
         )
         .keys(Keys { first: 1, last: -2, step: 1 })
         .returns_content()
-        .always_routed()
+        .depends_on_value()
         .event(|_, _| "zpopmin")
         .run(|session, args, reply| pop::pop_first(session, args, reply, End::Lowest)),
     one_key("zadd", -4, WRITE | DENYOOM | FAST, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::ELEMENTS, "Sets the scores of members and returns how many are new.")
         .key_use(|args, _| KeyUse::written(has_option(args, 2, &["incr"])))
-        .decides_if(|args| args.from(2).take(2).any(is_condition))
+        .depends_on(|args| Dependency::Value.when(adds_conditionally(args)))
         .event(|args, _| if has_option(args, 2, &["incr"]) { "zincr" } else { "zadd" })
         .run(add::zadd),
     one_key("zcard", 2, READONLY | FAST, SORTED_SET)
@@ -89,7 +90,6 @@ pub(super) static COMMANDS: &[Command] = &[
     one_key("zincrby", 4, WRITE | DENYOOM | FAST, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::ELEMENT, "Adds to a member's score. Concurrent additions are summed.")
         .returns_content()
-        .decides()
         .event(|_, _| "zincr")
         .run(add::zincrby),
     Command::new("zinter", -3, READONLY | MOVABLE_KEYS, SORTED_SET)
@@ -118,7 +118,7 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("zmpop", -4, WRITE | MOVABLE_KEYS, SORTED_SET)
         .doc(GROUP, "7.0.0", POP_FIRST, "Takes members from one end of the first sorted set that exists.")
         .returns_content()
-        .decides()
+        .depends_on_value()
         .reads_all(false)
         .event(|args, _| if pops_from(args, "min") { "zpopmin" } else { "zpopmax" })
         .run(pop::zmpop),
@@ -128,12 +128,12 @@ pub(super) static COMMANDS: &[Command] = &[
     one_key("zpopmax", -2, WRITE | FAST, SORTED_SET)
         .doc(GROUP, "5.0.0", cost::REMOVE_RANGE, "Takes out the highest-scored members and returns them.")
         .returns_content()
-        .decides()
+        .depends_on_value()
         .run(|session, args, reply| pop::pop(session, args, reply, End::Highest)),
     one_key("zpopmin", -2, WRITE | FAST, SORTED_SET)
         .doc(GROUP, "5.0.0", cost::REMOVE_RANGE, "Takes out the lowest-scored members and returns them.")
         .returns_content()
-        .decides()
+        .depends_on_value()
         .run(|session, args, reply| pop::pop(session, args, reply, End::Lowest)),
     one_key("zrandmember", -2, READONLY, SORTED_SET)
         .doc(GROUP, "6.2.0", cost::RANDOM, "Picks members of a sorted set at random.")
@@ -163,18 +163,22 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(rank::zrank),
     one_key("zrem", -3, WRITE | FAST, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::ELEMENTS, "Removes sorted-set members and returns how many existed.")
+        .depends_on_elements()
         .run(remove::zrem),
     one_key("zremrangebylex", 4, WRITE, SORTED_SET)
         .doc(GROUP, "2.8.9", cost::REMOVE_RANGE, "Removes the members between two names.")
         .short_if(|engine, args| remove::removes_few(engine, args, By::Name))
+        .depends_on_elements()
         .run(|session, args, reply| remove::remove_by(session, args, reply, By::Name)),
     one_key("zremrangebyrank", 4, WRITE, SORTED_SET)
         .doc(GROUP, "2.0.0", cost::REMOVE_RANGE, "Removes the members between two ranks.")
         .short_if(|engine, args| remove::removes_few(engine, args, By::Rank))
+        .depends_on_elements()
         .run(|session, args, reply| remove::remove_by(session, args, reply, By::Rank)),
     one_key("zremrangebyscore", 4, WRITE, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::REMOVE_RANGE, "Removes the members between two scores.")
         .short_if(|engine, args| remove::removes_few(engine, args, By::Score))
+        .depends_on_elements()
         .run(|session, args, reply| remove::remove_by(session, args, reply, By::Score)),
     one_key("zrevrange", -4, READONLY, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::RANGE, "Lists the members between two ranks, descending.")

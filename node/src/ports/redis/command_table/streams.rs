@@ -19,7 +19,7 @@ const LOOKUP: &str = "O(log N) for N pending entries.";
 
 /// Returns the row of a command that changes a group, and has no keyspace event.
 const fn of_group(name: &'static str, arity: i8, flags: u32) -> Command {
-    Command::new(name, arity, WRITE | flags, STREAM).always_routed().event(|_, _| "")
+    Command::new(name, arity, WRITE | flags, STREAM).depends_on_value().event(|_, _| "")
 }
 
 pub(super) static COMMANDS: &[Command] = &[
@@ -31,7 +31,7 @@ pub(super) static COMMANDS: &[Command] = &[
     one_key("xadd", -5, WRITE | DENYOOM | FAST, STREAM)
         .doc(GROUP, "5.0.0", TRIM, "Adds an entry to a stream, and optionally removes the oldest entries.")
         .tips(&[UNSTABLE])
-        .always_routed()
+        .depends_on_value()
         .spares_consumers(add::only_appends)
         .run(add::xadd),
     of_group("xautoclaim", -6, FAST)
@@ -56,10 +56,10 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(claim::xclaim),
     one_key("xdel", -3, WRITE | FAST, STREAM)
         .doc(GROUP, "5.0.0", cost::ELEMENTS, "Deletes the entries that have the given IDs.")
-        .always_routed()
+        .depends_on_value()
         .run(remove::xdel),
     container("xgroup", GROUP, "5.0.0", "Manages the consumer groups of a stream.")
-        .always_routed()
+        .depends_on_value()
         .containing(XGROUP),
     container("xinfo", GROUP, "5.0.0", "Inspects a stream.").containing(XINFO),
     one_key("xlen", 2, READONLY | FAST, STREAM)
@@ -102,12 +102,12 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(|session, args, reply| range::range(session, args, reply, Order::Descending)),
     one_key("xsetid", -3, WRITE | DENYOOM | FAST, STREAM)
         .doc(GROUP, "5.0.0", cost::CONSTANT, "Sets the ID that the next entry of a stream must exceed.")
-        .always_routed()
+        .depends_on_value()
         .run(set_id::xsetid),
     one_key("xtrim", -4, WRITE, STREAM)
         .doc(GROUP, "5.0.0", TRIM, "Removes the oldest entries, down to a length or up to an ID.")
         .tips(&[UNSTABLE])
-        .always_routed()
+        .depends_on_value()
         .reads_all(false)
         .run(remove::xtrim),
 ];

@@ -2,6 +2,7 @@
 
 use super::common::{ALL_SUCCEED, MULTI_SHARD, has_expiry_option, has_option, one_key};
 use super::cost;
+use crate::engine::Dependency;
 use crate::ports::redis::command::category::STRING;
 use crate::ports::redis::command::flag::{
     DENYOOM, FAST, KEYS_HAVE_VALUES, MOVABLE_KEYS, NO_MULTI, READONLY, WRITE,
@@ -16,7 +17,7 @@ const GROUP: &str = "string";
 
 /// Returns the row of a command that adds to a counter.
 const fn counter(name: &'static str, arity: i8) -> Command {
-    one_key(name, arity, WRITE | DENYOOM | FAST, STRING).returns_content().decides().keeps_expiry(|_| true)
+    one_key(name, arity, WRITE | DENYOOM | FAST, STRING).returns_content().keeps_expiry(|_| true)
 }
 
 pub(super) static COMMANDS: &[Command] = &[
@@ -27,7 +28,7 @@ pub(super) static COMMANDS: &[Command] = &[
             "Amortised O(M) for M new bytes on this node. Replicas receive the whole value.",
             "Adds bytes to the end of a string and returns its size.",
         )
-        .decides()
+        .depends_on_value()
         .keeps_expiry(|_| true)
         .run(range::append),
     one_key("cl.throttle", -5, WRITE | DENYOOM | FAST, STRING)
@@ -38,7 +39,7 @@ pub(super) static COMMANDS: &[Command] = &[
             "Takes units from a rate limit, and reports what remains and when to retry.",
         )
         .returns_content()
-        .always_routed()
+        .depends_on_value()
         .strong_use(StrongUse::Refused)
         .event(|_, _| "set")
         .run(throttle::throttle),
@@ -52,15 +53,13 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(incr::decrby),
     one_key("delex", -2, WRITE | FAST, STRING)
         .doc(GROUP, "8.4.0", cost::VALUE, "Deletes a key, optionally only if it has or lacks a given value.")
-        .asks_owners_if(|args| args.len() > 2)
         .key_use(|args, _| KeyUse::written(args.len() > 2))
-        .decides_if(|args| args.len() > 2)
+        .depends_on(|args| Dependency::Value.when(args.len() > 2))
         .run(del::delex),
     one_key("delifeq", 3, WRITE | FAST, STRING)
         .doc(GROUP, "9.0.0", cost::VALUE, "Deletes a key only if it has a given value.")
-        .asks_owners()
         .returns_content()
-        .decides()
+        .depends_on_value()
         .run(del::delifeq),
     one_key("get", 2, READONLY | FAST, STRING)
         .doc(GROUP, "1.0.0", cost::VALUE, "Returns the value of a key.")
@@ -68,14 +67,13 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(get::get),
     one_key("getdel", 2, WRITE | FAST, STRING)
         .doc(GROUP, "6.2.0", cost::VALUE, "Reads a string and deletes its key.")
-        .asks_owners()
         .reads_before(|_, _| 1)
         .returns_content()
-        .decides()
+        .depends_on_value()
         .run(get::getdel),
     one_key("getex", -2, WRITE | FAST, STRING)
         .doc(GROUP, "6.2.0", cost::VALUE, "Reads a string and can change its expiry.")
-        .asks_owners_if(|args| args.len() > 2)
+        .depends_on(|args| Dependency::Key.when(args.len() > 2))
         .reads_before(|_, _| 1)
         .returns_content()
         .event(|args, _| if has_option(args, 2, &["persist"]) { "persist" } else { "expire" })
@@ -87,7 +85,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc(GROUP, "1.0.0", cost::VALUE, "Writes a string and returns the one that it replaces.")
         .reads_before(|_, _| 1)
         .returns_content()
-        .decides()
+        .depends_on_value()
         .event(|_, _| "set")
         .run(get::getset),
     counter("incr", 2)
@@ -132,7 +130,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .tips(&[MULTI_SHARD, ALL_SUCCEED])
         .exclusive()
         .blind_write(|args| set::msetex_has(args, |it| !it.depends()))
-        .decides_if(|args| set::msetex_has(args, Options::depends))
+        .depends_on(|args| Dependency::Value.when(set::msetex_has(args, Options::depends)))
         .keeps_expiry(|args| set::msetex_has(args, |it| it.keep_ttl))
         .sets_expiry(|args| set::msetex_has(args, Options::sets_expiry))
         .event(|_, _| "set")
@@ -142,7 +140,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::PAIRS)
         .tips(&[MULTI_SHARD, "response_policy:agg_min"])
         .exclusive()
-        .decides()
+        .depends_on_value()
         .event(|_, _| "set")
         .run(set::msetnx),
     one_key("psetex", 4, WRITE | DENYOOM, STRING)
@@ -169,7 +167,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .blind_write(set::is_blind_set)
         .reads_before(|_, args| usize::from(args.from(3).any(|option| option.eq_ignore_ascii_case(b"get"))))
         .key_use(|args, _| KeyUse::written(has_option(args, 3, &["get", "ifeq", "ifne"])))
-        .decides_if(|args| !set::is_blind_set(args))
+        .depends_on(|args| Dependency::Value.when(!set::is_blind_set(args)))
         .source_use(SourceUse::Set)
         .keeps_expiry(|args| has_option(args, 3, &["keepttl"]))
         .sets_expiry(has_expiry_option)
@@ -183,7 +181,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(|session, args, reply| set::set_with_ttl(session, args, reply, TimeUnit::SECONDS, "setex")),
     one_key("setnx", 3, WRITE | DENYOOM | FAST, STRING)
         .doc(GROUP, "1.0.0", cost::VALUE, "Writes a string unless the key exists.")
-        .decides()
+        .depends_on_value()
         .event(|_, _| "set")
         .run(set::setnx),
     one_key("setrange", 4, WRITE | DENYOOM, STRING)
@@ -193,7 +191,7 @@ pub(super) static COMMANDS: &[Command] = &[
             "Up to O(L) for a result of L bytes. Replicas receive the whole value.",
             "Overwrites bytes of a string from an offset and returns its size.",
         )
-        .decides()
+        .depends_on_value()
         .keeps_expiry(|_| true)
         .run(range::setrange),
     one_key("strlen", 2, READONLY | FAST, STRING)

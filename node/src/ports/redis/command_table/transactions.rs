@@ -22,7 +22,7 @@ pub(super) static COMMANDS: &[Command] = &[
         )
         .never_queued()
         .exclusive()
-        .always_routed()
+        .depends_on_value()
         .controls(Control::Exec),
     Command::new("multi", 1, ANYWHERE | FAST | ALLOW_BUSY, TRANSACTION)
         .doc(GROUP, "1.2.0", cost::CONSTANT, "Opens a transaction: later commands are queued until EXEC.")
@@ -42,6 +42,6 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ALL)
         .never_queued()
         .reads_metadata()
-        .decides()
+        .depends_on_value()
         .controls(Control::Watch),
 ];

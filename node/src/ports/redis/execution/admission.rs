@@ -11,10 +11,10 @@ use crate::ports::redis::server_state::RedisStats;
 use crate::ports::redis::server_state::cluster_view::is_stopping;
 
 impl Executor {
-    /// Returns the request's command if it is [coordinated](Command::is_coordinated).
+    /// Returns whether a request is [coordinated](Command::is_coordinated).
     #[inline(always)]
-    pub(super) fn coordinated(&mut self, args: Args<'_>) -> Option<&'static Command> {
-        self.finder.find(args.at(0)).filter(|command| command.is_coordinated())
+    pub(super) fn is_coordinated(&mut self, args: Args<'_>) -> bool {
+        self.finder.find(args.at(0)).is_some_and(|command| command.is_coordinated(args))
     }
 
     /// Returns the request's command if it may be executed now, or `None` if the request gets no reply.
@@ -30,7 +30,7 @@ impl Executor {
         }
         self.check_mode(command)?;
         if let Err(error) = self.check_loading(command) {
-            return if self.sends_away(command) { Ok(None) } else { Err(error) };
+            return if self.sends_away(command, args) { Ok(None) } else { Err(error) };
         }
         if command.has(flag::DENYOOM)
             && let Err(error) = self.session.engine.check_memory()
@@ -120,11 +120,11 @@ impl Executor {
     ///
     /// Such applications were written for one Redis. They reconnect after a closed connection, but fail on an error.
     #[cold]
-    pub(super) fn sends_away(&mut self, command: &Command) -> bool {
+    pub(super) fn sends_away(&mut self, command: &Command, args: Args<'_>) -> bool {
         let session = &mut self.session;
         session.closing |= is_stopping(&session.engine)
             && session.server.has_sockets
-            && (session.routes_any() || command.is_coordinated());
+            && (session.routes_any() || command.is_coordinated(args));
         session.closing
     }
 

@@ -29,10 +29,7 @@ impl Executor {
                 self.transaction.discard()?;
                 self.session.strong_watches.clear();
             }
-            Control::Watch => {
-                self.session.suggest_routing(args.at(1));
-                self.transaction.watch(&self.session.engine, args.from(1))?;
-            }
+            Control::Watch => self.transaction.watch(&self.session.engine, args.from(1))?,
             Control::Unwatch => {
                 self.transaction.unwatch();
                 self.session.strong_watches.clear();

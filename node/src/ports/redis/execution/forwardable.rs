@@ -76,8 +76,8 @@ pub(super) fn single_key<'a>(
     // A script needs the user's permissions, and may use further keys.
     let is_plain = command.has(flag::READONLY | flag::WRITE)
         && !command.has(flag::NO_MULTI | flag::NOSCRIPT)
-        && !command.is_coordinated()
-        && command.accepts(args.len());
+        && command.accepts(args.len())
+        && !command.is_coordinated(args);
     if !is_plain {
         return None;
     }

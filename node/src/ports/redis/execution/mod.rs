@@ -14,6 +14,7 @@ mod databases;
 mod executor;
 mod fetched_keys;
 mod forwardable;
+mod inbound;
 mod isolation;
 mod job_options;
 mod large_results;
@@ -31,7 +32,6 @@ mod sources;
 mod strong;
 mod transaction;
 mod unknown_command;
-mod unseen_keys;
 
 pub(crate) use answerer::QueryExecutor;
 pub(crate) use pipeline::{Batch, Pipeline, Waited};

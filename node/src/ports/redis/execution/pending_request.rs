@@ -7,12 +7,12 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::fetched_keys::FetchedKeys;
+use super::inbound::{Request, barrier_of};
 use super::strong::{is_strong, is_strong_transaction};
 use super::transaction::TransactionState;
-use super::unseen_keys::{Request, unseen_by, unseen_in};
 use crate::base::consistency::Consistency;
 use crate::cluster::slot::slot_of;
-use crate::engine::{Access, Engine, Intent, Unseen};
+use crate::engine::{Access, Engine, Intent};
 use crate::ports::redis::command::{Command, Control, Keys, flag};
 use crate::ports::redis::command_table::COMMANDS;
 use crate::ports::redis::protocol::{Args, OwnedArgs};
@@ -69,8 +69,6 @@ pub(crate) struct PendingRequest {
     level: Consistency,
     /// The keys that the result of a write depends on.
     pub(crate) depends: Vec<Bytes>,
-    /// The absent keys for which all owners are asked.
-    unseen: Vec<Unseen>,
     /// The result of the fetch, for this request and its followers.
     pub(crate) fetched: FetchedKeys,
     /// The number of times that the keys were fetched.
@@ -85,32 +83,7 @@ impl PendingRequest {
         let engine = &session.engine;
         // This check is inlined, because it is all that most requests need.
         let may_lack = engine.has_evicted_keys() || !engine.serves_all() || engine.asks_others();
-        if may_lack && session.authenticated {
-            Self::if_lacking(args, session, transaction, Vec::new())
-        } else {
-            None
-        }
-    }
-
-    /// Like [`of`](Self::of), for a request that may [ask the owners](Command::asks_owners) for absent keys.
-    #[inline(never)]
-    pub(crate) fn of_asking(
-        command: &Command,
-        args: Args<'_>,
-        session: &Session,
-        transaction: &TransactionState,
-    ) -> Option<Box<Self>> {
-        let unseen = match transaction.open() {
-            _ if !session.authenticated || !session.engine.replica().fanout.has_peers() => Vec::new(),
-            Some(open) if command.is(Control::Exec) => unseen_in(session, open.queued().as_slice()),
-            Some(_) => Vec::new(),
-            None => Vec::from_iter(unseen_by(session, command, args, iter::empty())),
-        };
-        if unseen.is_empty() {
-            Self::of(args, session, transaction)
-        } else {
-            Self::if_lacking(args, session, transaction, unseen)
-        }
+        if may_lack && session.authenticated { Self::if_lacking(args, session, transaction) } else { None }
     }
 
     #[inline(never)]
@@ -118,7 +91,6 @@ impl PendingRequest {
         args: Args<'a>,
         session: &Session,
         transaction: &'a TransactionState,
-        unseen: Vec<Unseen>,
     ) -> Option<Box<Self>> {
         let engine = &session.engine;
         let command = COMMANDS.named(args).filter(|command| !is_strong(engine, command, args))?;
@@ -172,7 +144,7 @@ impl PendingRequest {
             (Intent::Write, _) if engine.has_evicted_keys() => false,
             _ => !keys.iter().any(lacks),
         };
-        if keys.is_empty() || level == Consistency::One && unseen.is_empty() && is_ready() {
+        if keys.is_empty() || level == Consistency::One && is_ready() {
             return None;
         }
         let depends = depending.into_iter().map(Bytes::copy_from_slice).collect();
@@ -183,7 +155,6 @@ impl PendingRequest {
             intent,
             level,
             depends,
-            unseen,
             fetched: FetchedKeys::default(),
             fetches: 0,
         });
@@ -196,7 +167,7 @@ impl PendingRequest {
     pub(crate) fn add_following_keys<'a>(&mut self, next: impl Iterator<Item = Args<'a>>, session: &Session) {
         let Some((first, kind)) = batchable(self.args.args()) else { return };
         let engine = &session.engine;
-        let mut updates = SmallVec::<Request<'a>, 16>::new();
+        let mut updates = SmallVec::<Request<'_>, 16>::from_iter([(first, self.args.args())]);
         let has_foreign = first.key_args(self.args.args()).any(|key| !engine.serves_key(key));
         let has_several = first.key_args(self.args.args()).nth(1).is_some();
         for args in next {
@@ -229,13 +200,9 @@ impl PendingRequest {
                 self.intent = Intent::ReadCollection;
             }
             if kind == Batchable::Update {
-                let earlier = updates.iter().rev().map(|(command, args)| (*command, *args));
-                self.unseen.extend(unseen_by(
-                    session,
-                    command,
-                    args,
-                    earlier.chain([(first, self.args.args())]),
-                ));
+                if barrier_of(session, (command, args), &updates).is_some() {
+                    return;
+                }
                 updates.push((command, args));
             }
             self.fetched.followers += 1;
@@ -298,9 +265,6 @@ impl PendingRequest {
             Some(pins) => Ok(pins),
             None => engine.prepare_for(keys, self.intent, self.level).await,
         });
-        if !self.unseen.is_empty() {
-            engine.ask_owners(&self.unseen, None).await;
-        }
     }
 }
 

@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use super::executor::Executor;
 use super::forwardable::{has_other_owner, may_split};
+use super::inbound::barrier_before;
 use super::pending_request::{PendingRequest, SizeCheck};
 use super::pipeline::Pipeline;
 use super::route_choice::time_to_block;
-use crate::engine::Access;
-use crate::ports::redis::command::{Command, Control};
+use crate::engine::{Access, Dependency};
+use crate::ports::redis::command::{Command, flag};
 use crate::ports::redis::command_table::COMMANDS;
 use crate::ports::redis::protocol::Args;
+use crate::protocols::forwarding::InboundBarrier;
 
 /// The next step of a request.
 pub(super) enum Plan {
@@ -23,6 +25,8 @@ pub(super) enum Plan {
     Fetch(Box<PendingRequest>),
     /// Hold it until the peers were asked for its scripts.
     FetchScripts,
+    /// Hold it until the earlier writes of other nodes have arrived.
+    AwaitWrites(InboundBarrier),
     /// Hold it for an owner of its keys.
     Forward,
     /// Hold it for its primary.
@@ -51,13 +55,15 @@ impl Pipeline {
         command: Option<&'static Command>,
         routes_by_default: bool,
     ) -> Plan {
-        match command.filter(|command| command.is_coordinated()) {
+        let dependency = command.map_or(Dependency::Nothing, |command| command.dependency(args));
+        match command.filter(|command| dependency == Dependency::Value || command.has(flag::BLOCKING)) {
             Some(command) => match time_to_block(command, args).filter(|_| self.may_wait_for_element()) {
                 Some(timeout) => Plan::Block(command, timeout),
                 None => self.plan_attempt(args),
             },
             None if self.may_route(routes_by_default) && !self.runs_here(args) => Plan::Route,
-            None => self.plan_here(args, command),
+            None if dependency == Dependency::Nothing => self.plan_here(args),
+            None => self.plan_dependent(args),
         }
     }
 
@@ -69,24 +75,38 @@ impl Pipeline {
         } else if self.fetches_scripts(args) {
             Plan::FetchScripts
         } else {
-            let command = self.executor.finder.find(args.at(0));
-            self.plan_here(args, command)
+            self.plan_dependent(args)
         }
     }
 
+    /// Plans a request that may depend on the earlier writes of other nodes. The node that executes it waits for them.
+    #[inline(never)]
+    fn plan_dependent(&mut self, args: Args<'_>) -> Plan {
+        let tried = self.tried;
+        let plan = self.plan_here(args);
+        let Executor { session, transaction, finder, .. } = &mut self.executor;
+        let may_wait = session.engine.replica().fanout.has_peers() && session.authenticated;
+        // The requests that share a fetch need no further barrier.
+        if !may_wait || self.fetched.followers > 0 || matches!(plan, Plan::Forward) {
+            return plan;
+        }
+        let plain = finder.find(args.at(0)).filter(|command| command.subcommands.is_empty());
+        let command = plain.or_else(|| COMMANDS.named(args));
+        let Some(barrier) = command.and_then(|command| barrier_before(session, transaction, command, args))
+        else {
+            return plan;
+        };
+        self.tried = tried;
+        Plan::AwaitWrites(barrier)
+    }
+
     #[inline(always)]
-    fn plan_here(&mut self, args: Args<'_>, command: Option<&Command>) -> Plan {
+    fn plan_here(&mut self, args: Args<'_>) -> Plan {
         if self.fetched.followers > 0 {
             return Plan::Run;
         }
         let Executor { session, transaction, .. } = &self.executor;
-        let pending = match command {
-            Some(command) if command.asks_owners.is_some() || command.is(Control::Exec) => {
-                PendingRequest::of_asking(command, args, session, transaction)
-            }
-            _ => PendingRequest::of(args, session, transaction),
-        };
-        match pending {
+        match PendingRequest::of(args, session, transaction) {
             Some(pending) => self.plan_lacking(pending),
             None if session.engine.forwards_blind_writes() => self.plan_without_fetch(args),
             None => Plan::Run,

@@ -6,7 +6,8 @@ use super::strong::{is_strong, is_strong_transaction};
 use super::transaction::{Queued, TransactionState};
 use crate::base::route::Route;
 use crate::cluster::slot::slot_of;
-use crate::ports::redis::command::{Command, Control, Routing, flag};
+use crate::engine::Dependency;
+use crate::ports::redis::command::{Command, Control, flag};
 use crate::ports::redis::commands::arguments::blocking_timeout;
 use crate::ports::redis::protocol::Args;
 use crate::ports::redis::session::Session;
@@ -22,10 +23,10 @@ pub(super) fn routed_slot(
     if !session.authenticated || !command.accepts(args.len()) {
         return None;
     }
-    let is_watching = || transaction.watched_keys().any(|key| session.route_of(key) >= Route::Decisions);
-    let is_routed = |command: &Command, args: Args<'_>, decides: bool| {
-        let needed = if decides { Route::Decisions } else { Route::All };
-        matches!(command.routing, Routing::Always)
+    let is_watching = || transaction.is_watching();
+    let is_routed = |command: &Command, args: Args<'_>| {
+        let needed = if command.may_write() { Route::Decisions } else { Route::All };
+        command.dependency(args) == Dependency::Value
             || time_to_block(command, args).is_some()
             || routing_keys(command, args).any(|key| session.route_of(key) >= needed)
             // A flush in a minority would erase the majority's answered writes when the partition ends.
@@ -37,10 +38,11 @@ pub(super) fn routed_slot(
                 && session.engine.routing().needs_majority()
     };
     let Some(open) = transaction.open() else {
-        let may_route = !runs_at_receiver(command, args) && !is_strong(&session.engine, command, args);
+        let may_route = !runs_at_receiver(command, args)
+            && !is_strong(&session.engine, command, args)
+            && !needs_own_source(session, command, args);
         let key = routing_keys(command, args).next();
-        let is_routed =
-            || is_routed(command, args, is_decision(command, args)) || key.is_some() && is_watching();
+        let is_routed = || is_routed(command, args) || key.is_some() && is_watching();
         return (may_route && is_routed()).then(|| key.map_or(0, slot_of));
     };
     if !command.is(Control::Exec) || open.has_failed() || is_strong_transaction(session, transaction) {
@@ -48,7 +50,7 @@ pub(super) fn routed_slot(
     }
     let commands = || open.queued().filter(|it| !runs_at_receiver(it.command, it.args.args()));
     let writes = |queued: &&Queued| queued.command.may_write();
-    if !commands().any(|it| is_routed(it.command, it.args.args(), writes(&it))) && !is_watching() {
+    if !commands().any(|it| is_routed(it.command, it.args.args())) && !is_watching() {
         return None;
     }
     let keys = commands().filter(writes).chain(commands()).flat_map(|it| it.command.key_args(it.args.args()));
@@ -56,14 +58,20 @@ pub(super) fn routed_slot(
     Some(keys.chain(transaction.watched_keys().map(|key| &key[..])).chain(channels).next().map_or(0, slot_of))
 }
 
+/// Returns whether this node must pass a write to a source, or refuse it. The primary may lack that source, unless it
+/// executes all commands.
+fn needs_own_source(session: &Session, command: &Command, args: Args<'_>) -> bool {
+    let has_source = |key| session.engine.goes_to_source(key) && session.route_of(key) != Route::All;
+    session.engine.has_sources() && command.has(flag::WRITE) && command.key_args(args).any(has_source)
+}
+
 /// Returns whether a command concerns its connection or its node, so that no primary can execute it.
 pub(super) fn runs_at_receiver(command: &Command, args: Args<'_>) -> bool {
     let uses_data =
         command.may_write() || command.has(flag::READONLY) || command.key_args(args).next().is_some();
-    match command.routing {
-        Routing::Never => true,
-        Routing::WithAllIf(is_routable) => !is_routable(args),
-        _ => !uses_data && !command.has(flag::SELECTS_DATABASE),
+    match command.is_routable {
+        Some(is_routable) => !is_routable(args),
+        None => !uses_data && !command.has(flag::SELECTS_DATABASE),
     }
 }
 
@@ -91,10 +99,6 @@ pub(super) fn time_to_block(command: &Command, args: Args<'_>) -> Option<Option<
 fn routing_keys<'a>(command: &Command, args: Args<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
     let channel = args.get(1).filter(|_| command.has(flag::PUBSUB) && command.may_write());
     command.key_args(args).chain(channel)
-}
-
-fn is_decision(command: &Command, args: Args<'_>) -> bool {
-    matches!(command.routing, Routing::Decides(decides) if decides(args))
 }
 
 #[cfg(test)]

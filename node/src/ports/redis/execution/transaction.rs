@@ -67,6 +67,11 @@ impl TransactionState {
         keys
     }
 
+    #[inline]
+    pub(crate) fn is_watching(&self) -> bool {
+        !self.watched.versions.is_empty()
+    }
+
     /// Returns the watched keys.
     pub(crate) fn watched_keys(&self) -> impl Iterator<Item = &Bytes> {
         self.watched.versions.keys()

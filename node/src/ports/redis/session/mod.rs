@@ -14,7 +14,6 @@ mod tracking;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::{Bytes, BytesMut};
 use forwarded_writes::ForwardedWrites;
@@ -34,6 +33,7 @@ use crate::ports::redis::server_state::cluster_view::routes_by_default;
 use crate::ports::redis::server_state::{
     Client, InputDetails, ServerState, TrackingDetails, TransactionDetails,
 };
+use crate::protocols::forwarding::InboundBarrier;
 use crate::protocols::pubsub::Subscriber;
 
 pub(crate) use deferred::DeferredReply;
@@ -83,6 +83,8 @@ pub(crate) struct Session {
     pub(crate) route: Option<Route>,
     /// Whether this node executes the current command as its primary.
     pub(crate) is_routed: bool,
+    /// The inbound barrier that has been passed since the unanswered requests arrived.
+    pub(crate) passed_barrier: Option<InboundBarrier>,
     /// Whether the requests that have arrived were behind one that other nodes did not answer in time.
     pub(crate) has_waited_in_vain: bool,
     /// Whether this node executes the commands for another node's client, as an owner.
@@ -144,6 +146,7 @@ impl Session {
             in_script: false,
             route: None,
             is_routed: false,
+            passed_barrier: None,
             has_waited_in_vain: false,
             is_forwarded: false,
             written_at: BTreeSet::new(),
@@ -196,23 +199,6 @@ impl Session {
     #[inline]
     pub(crate) fn expects_messages(&self) -> bool {
         self.subscribed && self.protocol == Protocol::Resp2
-    }
-
-    /// Suggests routing once in the log, unless the conditional command on `key` is routed or the client has chosen.
-    pub(crate) fn suggest_routing(&self, key: &[u8]) {
-        let has_suggested = &self.engine.services().has_suggested_routing;
-        if !self.is_routed
-            && self.route.is_none()
-            && !has_suggested.load(Relaxed)
-            && self.engine.replica().fanout.has_peers()
-            && self.engine.route_of(key) == Route::Local
-            && !has_suggested.swap(true, Relaxed)
-        {
-            tracing::info!(
-                "a client used a conditional write or WATCH: two nodes can both grant the same condition, unless \
-                 you set --route decisions or --route all"
-            );
-        }
     }
 
     /// Returns whether the client relies on routing, by its own choice or by that of the node or a namespace.

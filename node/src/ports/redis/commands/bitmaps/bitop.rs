@@ -69,9 +69,6 @@ pub(crate) fn bitop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
             key.delete();
         } else {
             key.set(result.into_boxed_slice().into(), SetExpiry::Clear);
-            if args.from(3).any(|source| source == args.at(2)) {
-                key.mark_as_edit();
-            }
         }
     })?;
     reply.count(len);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use rumour_crdt::Kind;
 
-use crate::engine::{Condition, Editor, SetExpiry, Writer};
+use crate::engine::{Editor, SetExpiry, Writer};
 use crate::ports::redis::commands::arguments::{integer, name, owned};
 use crate::ports::redis::commands::hashes::expire::{expire_field, expiry_of};
 use crate::ports::redis::commands::hashes::get::write_text;
@@ -91,9 +91,6 @@ pub(crate) fn hsetex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
     let pairs = || fields.from(0).step_by(2).zip(fields.from(1).step_by(2));
     for (field, _) in pairs() {
         name(field)?;
-    }
-    if options.condition != Condition::Always || options.field_condition != Condition::Always {
-        session.suggest_routing(args.at(1));
     }
     let is_written = session.engine.write(args.at(1), |key| -> Result<bool, CommandError> {
         key.expect(Kind::Map)?;

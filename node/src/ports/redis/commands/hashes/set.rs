@@ -43,7 +43,6 @@ pub(crate) fn hmset(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
 
 pub(crate) fn hsetnx(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let field = name(args.at(2))?;
-    session.suggest_routing(args.at(1));
     let value = args.at(3);
     let written =
         session.engine.edit(args.at(1), Edit::one(Kind::Map, field.len() + value.len()), |map| {

@@ -20,9 +20,6 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     }
     let options = Options::parse(args, 3, Verb::Set)?;
     let expiry = options.expiry(engine.now_ms(), "set")?;
-    if options.condition != Condition::Always || options.comparison.is_some() {
-        session.suggest_routing(args.at(1));
-    }
     if !options.get && options.comparison.is_none() {
         if let (Condition::Always, SetExpiry::At(at_ms)) = (options.condition, expiry) {
             engine.set_borrowed(args.at(1), args.at(2), Some(at_ms))?;
@@ -63,7 +60,6 @@ pub(crate) fn is_blind_set(args: Args<'_>) -> bool {
 }
 
 pub(crate) fn setnx(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    session.suggest_routing(args.at(1));
     let options = SetOptions { condition: Condition::IfAbsent, ..SetOptions::default() };
     let written = session.engine.set(args.at(1), owned(args.at(2)), options)?;
     reply.integer(i64::from(written));
@@ -107,7 +103,6 @@ pub(crate) fn mset(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
 
 /// Handles `MSETNX`. Runs exclusively. If one write fails, the earlier keys stay set.
 pub(crate) fn msetnx(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    session.suggest_routing(args.at(1));
     let engine = &session.engine;
     let free = !pairs(args, "msetnx")?.any(|(key, _)| engine.exists(key));
     if free {
@@ -147,10 +142,8 @@ pub(crate) fn msetex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
     let engine = &session.engine;
     let keys = pairs.step_by(2);
     let expiry = options.expiry(engine.now_ms(), "msetex")?;
-    let holds = options.condition == Condition::Always || {
-        session.suggest_routing(args.at(2));
-        keys.clone().all(|at| options.condition.holds(engine.exists(args.at(at))))
-    };
+    let holds = options.condition == Condition::Always
+        || keys.clone().all(|at| options.condition.holds(engine.exists(args.at(at))));
     if holds {
         for (written, at) in keys.enumerate() {
             let key = args.at(at);

@@ -12,7 +12,7 @@ use futures_util::future::join;
 use rumour_crdt::Hlc;
 use tokio::time::Instant;
 
-use self::preparation::{await_room, intent_of, prepare, unseen_keys};
+use self::preparation::{await_room, inbound_barrier, intent_of, prepare};
 use super::executor::Executor;
 use super::forwardable::short_command;
 use super::pipeline::Pipeline;
@@ -108,11 +108,11 @@ impl QueryExecutor {
         let engine = &self.server.engine;
         let mut executor = self.executor(resp3);
         executor.session.set_consistency(Consistency::One.into());
-        let unseen = unseen_keys(&executor.session, &commands);
+        let barrier = inbound_barrier(&executor.session, &commands);
         let prepared = async {
             let lacks_room = engine.write_backlog().is_some() || engine.lacks_room_for_tombstones();
-            if engine.has_evicted_keys() || lacks_room || !unseen.is_empty() {
-                Box::pin(prepare(engine, &commands, &unseen, forwarding_patience(engine, from))).await
+            if engine.has_evicted_keys() || lacks_room || barrier.is_some() {
+                Box::pin(prepare(engine, &commands, barrier, forwarding_patience(engine, from))).await
             } else {
                 PinGuard::none()
             }

@@ -1,33 +1,32 @@
-//! The waits before another node's writes are executed: for evicted and unseen keys, and for room in memory.
+//! The waits before another node's writes are executed: for earlier writes, for evicted keys, and for room in memory.
 
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use futures_util::future::{join, join_all};
+use futures_util::future::{OptionFuture, join_all, join3};
 use tokio::time::{Instant, timeout_at};
 
 use crate::base::consistency::Consistency;
-use crate::engine::{Engine, Intent, PinGuard, Unseen};
+use crate::engine::{Dependency, Engine, Intent, PinGuard};
 use crate::ports::redis::command::{Command, category, flag};
 use crate::ports::redis::command_table::CommandFinder;
 use crate::ports::redis::execution::forwardable::short_command;
-use crate::ports::redis::execution::transaction::Queued;
-use crate::ports::redis::execution::unseen_keys::unseen_in;
+use crate::ports::redis::execution::inbound::barrier_of_all;
 use crate::ports::redis::protocol::{Args, OwnedArgs, Parser};
 use crate::ports::redis::session::Session;
-use crate::protocols::forwarding::COMMANDS_LIMIT;
+use crate::protocols::forwarding::{COMMANDS_LIMIT, InboundBarrier};
 
 /// Returns how the key of a forwarded command is recalled.
 pub(super) fn intent_of(command: &Command, args: Args<'_>) -> Intent {
     if command.is_update(args) { Intent::Write } else { command.read_intent() }
 }
 
-/// Recalls the keys of the first `COMMANDS_LIMIT` commands, asks for the `unseen` ones, and waits until their writes
+/// Recalls the keys of the first `COMMANDS_LIMIT` commands, passes their `barrier`, and waits until their writes
 /// have room. Returns the pins of the keys whose recall has ended within `patience`.
 pub(super) async fn prepare(
     engine: &Engine,
     commands: &Bytes,
-    unseen: &[Unseen],
+    barrier: Option<InboundBarrier>,
     patience: Duration,
 ) -> PinGuard {
     let deadline = Instant::now() + patience;
@@ -46,29 +45,29 @@ pub(super) async fn prepare(
         let served = Vec::from_iter(wanted.filter(|key| engine.serves_key(key)));
         timeout_at(deadline, engine.prepare_for(served, intent, Consistency::One))
     });
-    let lookups = async {
-        let recalled = join_all(recalls).await;
-        if !unseen.is_empty() {
-            engine.ask_owners(unseen, Some(deadline)).await;
-        }
-        recalled
-    };
-    let (recalled, ()) = join(lookups, await_room(&engine, commands, deadline)).await;
+    let earlier_writes =
+        barrier.map(|barrier| timeout_at(deadline, engine.forwarding().pass_inbound_barrier(barrier)));
+    let (recalled, _, ()) =
+        join3(join_all(recalls), OptionFuture::from(earlier_writes), await_room(&engine, commands, deadline))
+            .await;
     let mut pins = PinGuard::none();
     recalled.into_iter().flatten().flatten().for_each(|more| pins.join(more));
     pins
 }
 
-/// Returns the absent keys for which forwarded commands must ask the other owners.
-pub(super) fn unseen_keys(session: &Session, commands: &Bytes) -> Vec<Unseen> {
-    let mut may_ask = false;
-    visit(commands, |command, _| may_ask |= command.asks_owners.is_some());
-    if !may_ask {
-        return Vec::new();
+/// Returns the inbound barrier that forwarded commands must pass.
+pub(super) fn inbound_barrier(session: &Session, commands: &Bytes) -> Option<InboundBarrier> {
+    let mut may_wait = false;
+    visit(commands, |command, args| may_wait |= command.dependency(args) != Dependency::Nothing);
+    if !may_wait {
+        return None;
     }
-    let mut requests = Vec::new();
-    visit(commands, |command, args| requests.push(Queued { command, args: args.to_owned() }));
-    unseen_in(session, &requests)
+    let mut owned = Vec::new();
+    visit(commands, |command, args| owned.push((command, args.to_owned())));
+    // A command on a foreign key goes back to its sender.
+    let barrier =
+        barrier_of_all(session, &Vec::from_iter(owned.iter().map(|(command, args)| (*command, args.args()))));
+    barrier.map(|barrier| InboundBarrier { is_for_all: false, ..barrier })
 }
 
 /// Waits while local clients would have to wait after these commands, but not beyond `deadline`.

@@ -14,11 +14,11 @@ fn only_commands_with_one_key_are_short() {
         let args = request.args();
         short_command(COMMANDS.find(args.at(0))?, args).map(|(_, key)| key.to_vec())
     };
-    for request in ["HGET k f", "zrange k 0 1", "EXISTS k", "OBJECT ENCODING k", "SINTERCARD 1 k", "GETDEL k"]
+    for request in ["HGET k f", "zrange k 0 1", "EXISTS k", "OBJECT ENCODING k", "SINTERCARD 1 k", "SREM k m"]
     {
         assert_eq!(key_of(request), Some("k".into()), "{request}");
     }
-    for request in ["EXISTS k l", "SDIFF k l", "SCAN 0", "PING", "HGET k", "WATCH k", "NONE k"] {
+    for request in ["EXISTS k l", "SDIFF k l", "SCAN 0", "PING", "HGET k", "WATCH k", "GETDEL k", "NONE k"] {
         assert_eq!(key_of(request), None, "{request}");
     }
 }
@@ -99,7 +99,7 @@ async fn no_command_overtakes_one_on_its_key_that_was_left_out() {
     engine.set(b"long", long.into(), SetOptions::default()).expect("it serves");
     let outcome = forward(&engine, 1_000_000, "GET long, DEL long, INCR n, EXISTS long").await;
     assert_eq!(outcome, Ok(([false, false, true, false].to_vec(), ":1\r\n".into())));
-    let (executed, reply) = forward(&engine, 1_000_000, "GETDEL long").await.expect("it serves");
+    let (executed, reply) = forward(&engine, 1_000_000, "GETEX long EX 9").await.expect("it serves");
     assert!(executed == [true] && reply.len() > SHORT_REPLY_BYTES_LIMIT, "an update is always answered");
 }
 
@@ -130,7 +130,7 @@ async fn forwarded_writes_wait_for_compaction_and_keep_their_order() {
     engine.allow_growth(Some(0));
     let (_, written) = send("PERSIST n").await.expect("it serves");
     assert_eq!((began.elapsed(), written), (Duration::ZERO, Hlc::ZERO));
-    let (first, second) = join(send("INCR n"), send("GETDEL n")).await;
+    let (first, second) = join(send("INCR n"), send("GETEX n EX 9")).await;
     assert_eq!(began.elapsed(), forwarding_patience(&engine, 2));
     assert!(first.is_ok_and(|(_, written)| written > Hlc::ZERO));
     assert_eq!(second.map(|((_, replies), _)| replies), Ok("$1\r\n1\r\n".into()));

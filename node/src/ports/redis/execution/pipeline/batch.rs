@@ -115,7 +115,7 @@ impl Pipeline {
             let args = rewritten.as_ref().map_or(args, OwnedArgs::args);
             self.spans.arrive(&self.executor.session, args);
             let command = self.executor.finder.find(args.at(0));
-            let coordinated = command.filter(|command| command.is_coordinated() && refused.is_none());
+            let repeatable = command.filter(|command| command.repeatable.is_some() && refused.is_none());
             let stepped = self.step(args, output);
             let plan = match stepped {
                 Stepped::Relayed => {
@@ -139,8 +139,7 @@ impl Pipeline {
                     commands += 1;
                     if (ahead, commands) == (1, 1) {
                         self.log_if_slow(args, *ended.insert(Instant::now()) - began);
-                    } else if let Some(run) =
-                        coordinated.and_then(|it| Run::after(it, args, &output[start..]))
+                    } else if let Some(run) = repeatable.and_then(|it| Run::after(it, args, &output[start..]))
                     {
                         commands += self.continue_run(&run, parser, input, output);
                     }
@@ -148,6 +147,11 @@ impl Pipeline {
                 Plan::Fetch(pending) => {
                     self.postpone(pending, parser.ahead(input), database);
                     break Batch::LacksKeys;
+                }
+                Plan::AwaitWrites(barrier) => {
+                    self.hold(args.to_owned());
+                    commands += 1;
+                    break Batch::LacksWrites(barrier);
                 }
                 Plan::Forward => {
                     self.hold(args.to_owned());
@@ -166,7 +170,8 @@ impl Pipeline {
             }
         };
         // A fetch sends the replies so far, which must be confirmed first.
-        let is_early = batch == Batch::LacksKeys && self.executor.session.engine.is_unconfirmed();
+        let is_early = matches!(batch, Batch::LacksKeys | Batch::LacksWrites(_))
+            && self.executor.session.engine.is_unconfirmed();
         let batch = if is_early { Batch::Unconfirmed } else { batch };
         if has_receipt {
             self.log_receipt(output);
@@ -310,7 +315,7 @@ impl Pipeline {
         let session = &self.executor.session;
         let waits = |command: &Command| {
             // A pipeline that adds and deletes keys may end with any command that changes something.
-            let may_write = command.has(flag::WRITE) || command.is_coordinated();
+            let may_write = command.has(flag::WRITE) || command.may_depend();
             command.has(flag::DENYOOM) || may_write && session.engine.awaits_removal()
         };
         session.engine.write_backlog().is_some()
@@ -326,6 +331,10 @@ impl Pipeline {
         }
         self.routing.led = None;
         self.delays.has_awaited_handover &= batch != Batch::Drained;
+        if batch == Batch::Drained {
+            self.executor.session.passed_barrier = None;
+        }
+        self.routing.has_reached_primary &= !self.routing.held.is_empty() || self.pending.is_some();
         self.turns.end_batch();
         self.reservations.end_batch(batch);
         self.routing.keep_mandate_if_needed(&self.executor.session.engine);

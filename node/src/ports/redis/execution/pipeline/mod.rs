@@ -39,6 +39,7 @@ use super::plan::Tried;
 use crate::base::route::Route;
 use crate::ports::redis::protocol::Reply;
 use crate::ports::redis::server_state::{Client, ServerState};
+use crate::protocols::forwarding::InboundBarrier;
 
 /// The reason that a batch ended, which determines the next action of the connection's task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,6 +50,8 @@ pub(crate) enum Batch {
     Full,
     /// Write the replies, fetch the keys of the next request, and continue.
     LacksKeys,
+    /// Write the replies, wait for the earlier writes of other nodes, and continue.
+    LacksWrites(InboundBarrier),
     /// Write the replies, forward some of the next requests to owners of their keys, and continue.
     Forwarded,
     /// Confirm what the latest requests wrote, and continue.
@@ -128,6 +131,7 @@ impl Pipeline {
     pub(super) fn may_route(&self, by_default: bool) -> bool {
         self.executor.session.route.map_or(by_default, |route| route != Route::Local)
             || self.routing.routed_for.is_some()
+            || self.executor.transaction.is_watching()
     }
 
     /// Returns whether the requests come from a client of this node, and not from a peer.

@@ -39,8 +39,7 @@ impl Pipeline {
         }
         // The primary may have changed during the fetch.
         let args = pending.args.args();
-        if (self.may_route(routes_by_default) || self.executor.coordinated(args).is_some())
-            && !self.runs_here(args)
+        if (self.may_route(routes_by_default) || self.executor.is_coordinated(args)) && !self.runs_here(args)
             || !self.enter_keys(args)
         {
             self.hold(pending.args);
@@ -132,7 +131,7 @@ impl Pipeline {
             return false;
         }
         if std::mem::take(&mut self.executor.session.is_routed) {
-            self.note_routed_read(args);
+            self.note_routed(args);
         }
         self.spans.execute(output, start);
         if let Some(visit) = self.turns.visit.take() {

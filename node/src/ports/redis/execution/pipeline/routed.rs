@@ -51,6 +51,8 @@ pub(super) struct Routing {
     pub(super) term: Option<TermGuard>,
     /// The mandate of the oldest routed request whose reply is not confirmed yet.
     mandate: Option<Mandate>,
+    /// Whether the primary has shown itself available to the next request, which does not go there.
+    pub(super) has_reached_primary: bool,
     /// Whether the replies must wait until the other nodes have what they show.
     needs_barrier: bool,
     has_written: bool,
@@ -117,21 +119,20 @@ impl Pipeline {
             self.routing.mandate.get_or_insert(term.mandate);
             self.routing.term.get_or_insert(term);
         }
-        let writes = command.may_write() || command.is(Control::Exec);
-        self.routing.has_written |= writes;
-        self.routing.needs_barrier |= writes;
         self.routing.hold = None;
         self.executor.session.is_routed = true;
         true
     }
 
-    /// Like [`runs_here`](Self::runs_here), for a request without a primary. One that may not run is refused by
-    /// [`route`](Self::route).
+    /// Like [`runs_here`](Self::runs_here), for a request without a primary. A change that would outlast the majority's
+    /// later ones runs only where a routed write would be answered, which [`route`](Self::route) finds out.
     fn runs_unrouted(&mut self, args: Args<'_>) -> bool {
-        let session = &self.executor.session;
+        let Executor { session, transaction, .. } = &self.executor;
         let Some(command) = COMMANDS.named(args) else { return true };
-        let is_bypassing = bypasses_primary(session, command, args);
-        if is_bypassing && session.engine.routing().is_cut_off() {
+        let is_bypassing = transaction
+            .executed_by(command, args)
+            .any(|(command, args)| bypasses_primary(session, command, args));
+        if is_bypassing && !self.routing.has_reached_primary && session.engine.routing().needs_majority() {
             return false;
         }
         // Later commands may go to any primary, so all nodes must have these writes.
@@ -140,10 +141,13 @@ impl Pipeline {
     }
 
     /// Makes the reply to a routed request wait if it shows a write that a crash of this node could still lose.
-    pub(super) fn note_routed_read(&mut self, args: Args<'_>) {
+    pub(super) fn note_routed(&mut self, args: Args<'_>) {
         let engine = &self.executor.session.engine;
         let Some(command) = COMMANDS.named(args) else { return };
         let routing = &mut self.routing;
+        let writes = command.may_write() || command.is(Control::Exec);
+        routing.has_written |= writes;
+        routing.needs_barrier |= writes;
         if command.reads_unnamed_keys(args) {
             routing.shows_any_key = true;
             routing.needs_barrier = true;
@@ -217,6 +221,10 @@ impl Pipeline {
             self.hold(request);
             return matches!(plan, Plan::Route).then_some(Batch::Routed);
         }
+        if let Plan::AwaitWrites(barrier) = plan {
+            self.hold(request);
+            return Some(Batch::LacksWrites(barrier));
+        }
         if matches!(plan, Plan::Forward) {
             self.hold(request);
             return Some(Batch::Forwarded);
@@ -277,10 +285,12 @@ impl Pipeline {
     pub(super) async fn route(&mut self, output: &mut BytesMut, is_gone: impl Fn() -> bool) {
         let routing = self.executor.session.engine.routing().clone();
         self.has_fetched_scripts = false;
+        self.routing.has_reached_primary = false;
         let Some(first) = self.routing.held.pop_front() else { return };
         let held_since = self.routing.hold.get_or_insert_with(Hold::begin).since;
         let is_overdue = routing.is_overdue(held_since) || routing.is_cut_off();
-        if COMMANDS.named(first.args()).is_some_and(|command| self.executor.sends_away(command)) {
+        if COMMANDS.named(first.args()).is_some_and(|command| self.executor.sends_away(command, first.args()))
+        {
             return;
         }
         // A stopping node could not wait for the reply.
@@ -293,7 +303,7 @@ impl Pipeline {
         }
         let slot = self.slot_of(first.args());
         self.routing.held.push_front(first);
-        let Some((command, slot)) = slot else { return };
+        let Some((command, slot)) = slot else { return self.reach_primary().await };
         let has_progressed = match self.primary(command, slot) {
             Primary::Here(_) => true,
             Primary::Other(primary) => self.route_to(&primary, slot, output, is_gone).await,
@@ -305,6 +315,17 @@ impl Pipeline {
             let waited = self.routing.hold.as_ref().map_or(Duration::ZERO, |hold| hold.since.elapsed());
             self.yield_to_turns(command, waited).await;
             self.time_out_held_attempt(output);
+        }
+    }
+
+    /// Makes one attempt to let a held request [run without a primary](Self::runs_unrouted).
+    async fn reach_primary(&mut self) {
+        let routing = self.executor.session.engine.routing();
+        self.routing.has_reached_primary = !routing.needs_majority() || routing.reaches_primary().await;
+        if self.routing.has_reached_primary {
+            self.routing.hold = None;
+        } else {
+            routing.await_change().await;
         }
     }
 

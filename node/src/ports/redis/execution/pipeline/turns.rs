@@ -63,7 +63,7 @@ fn spared_by(command: &Command, args: Args<'_>) -> Option<Interest> {
 }
 
 pub(super) fn may_change_any_key(command: &Command, args: Args<'_>) -> bool {
-    let is_script = command.categories & category::SCRIPTING != 0 && command.is_coordinated();
+    let is_script = command.categories & category::SCRIPTING != 0 && command.may_depend();
     command.has(flag::FLUSHES) || is_script && command.key_args(args).next().is_none()
 }
 

@@ -43,6 +43,14 @@ impl Pipeline {
         match batch {
             Batch::Drained | Batch::Full | Batch::Closing => {}
             Batch::LacksKeys => Box::pin(self.fetch()).await,
+            Batch::LacksWrites(barrier) => {
+                let session = &mut self.executor.session;
+                Box::pin(session.engine.forwarding().pass_inbound_barrier(barrier)).await;
+                session.passed_barrier = Some(barrier);
+                if self.is_blocked() && has_left().now_or_never().is_some() {
+                    return Waited::ClientLeft;
+                }
+            }
             Batch::Forwarded if self.routing.held.is_empty() => Box::pin(self.forward()).await,
             Batch::Forwarded => Box::pin(self.forward_held(output)).await,
             Batch::Unconfirmed => Box::pin(self.confirm(output)).await,

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::Pipeline;
 use crate::base::consistency::Consistency;
 use crate::cluster::slot::slot_of;
-use crate::engine::{Access, Levels};
+use crate::engine::{Access, Dependency, Levels};
 use crate::ports::redis::command::{Command, flag};
 use crate::ports::redis::execution::authorization::is_permitted;
 use crate::ports::redis::execution::databases::in_database;
@@ -201,7 +201,8 @@ impl Pipeline {
         }
         let engine = &self.executor.session.engine;
         let is_served = engine.serves_slot(step.slot);
-        let has_state = is_served && !engine.has_evicted_keys() && step.command.asks_owners.is_none();
+        let has_state =
+            is_served && !engine.has_evicted_keys() && step.command.dependency(args) == Dependency::Nothing;
         let needs_nothing = step.level == Consistency::One && has_state
             || needs_no_owner(engine, step.command, args, step.level);
         let gate = &engine.forwarding().gate;
