@@ -27,15 +27,15 @@ fn limits_outside_their_ranges_are_refused() {
 #[test]
 fn lower_limits_restrict_clients_but_not_merges() {
     let dir = TempDir::new();
-    // The first node is the primary, whose limits apply to `SETRANGE`.
-    let nodes =
-        cluster_with(&dir, 2, |spec| if spec.name == "a" { with_limits(spec, "1mib", "1mib") } else { spec });
+    let low = with_limits(Spec::keyed(&dir, "a"), "1mib", "1mib").serve();
     let value = vec![7; MIB + 1];
-    let mut client = nodes[0].client();
+    let mut client = low.client();
     assert_contains(&client.call(&[b"SET", b"k", &value]).error(), &["1048576 is the limit"]);
     assert!(client.say("SETRANGE k 1048576 x").is_error("ERR string exceeds"));
 
-    assert_eq!(nodes[1].client().call(&[b"HSET", b"h", b"f", &value]), Reply::Number(1));
+    // It starts only now, because the limits of the primary apply to `SETRANGE`.
+    let high = Spec::keyed(&dir, "b").seed(low.spec.peer()).serve();
+    assert_eq!(high.client().call(&[b"HSET", b"h", b"f", &value]), Reply::Number(1));
     client.wait_reply("HSTRLEN h f", &Reply::Number(1_048_577));
     assert!(client.say("HSET h g v").is_error("ERR the key would take"));
     assert_eq!(client.say("HDEL h f"), Reply::Number(1));

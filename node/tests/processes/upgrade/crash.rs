@@ -14,7 +14,7 @@ fn release_only_crash_during_an_upgrade_loses_no_acknowledged_write() {
     let new: fn(&Spec) -> _ = Spec::start;
     let old: fn(&Spec) -> _ = start_released;
     let steps = [(0, "TERM", new), (2, "KILL", old), (1, "TERM", new), (0, "KILL", new), (2, "TERM", new)];
-    let acknowledged = while_writing(&specs, |move_away| {
+    let acknowledged = while_writing(2, &specs, |move_away| {
         for (at, signal, start) in steps {
             move_away(at);
             nodes[at].signal(signal);

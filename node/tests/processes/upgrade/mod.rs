@@ -183,20 +183,26 @@ fn assert_all_types(node: &Node) {
 
 /// Writes strings and hash fields while `steps` runs, and returns the keys whose writes were acknowledged. `steps`
 /// calls its argument to move the writer away from a node, and the call returns once the writer has made progress.
-fn while_writing(specs: &[Spec], steps: impl FnOnce(&dyn Fn(usize))) -> Vec<String> {
+/// Each of the `crashes` may leave a routed write in doubt, which closes its connection.
+fn while_writing(crashes: usize, specs: &[Spec], steps: impl FnOnce(&dyn Fn(usize))) -> Vec<String> {
     let ports = Vec::from_iter(specs.iter().map(Spec::redis));
     let (away, is_over, acknowledged) = (AtomicUsize::new(0), AtomicBool::new(false), Mutex::new(Vec::new()));
     let write = || {
+        let mut closed = 0;
         for number in (0_u32..).take_while(|_| !is_over.load(Relaxed)) {
             let mut client = quorum_client(ports[(away.load(Relaxed) + 1) % ports.len()]);
             for part in 0..20 {
                 let key = format!("upgrade:{number}:{part}");
-                let writes = [
-                    format!("SET {key} {key}"),
-                    format!("HSET hash:{number} {key} {key}"),
-                    format!("SET lock:{key} token NX EX 100000"),
-                ];
-                if writes.iter().all(|write| !matches!(client.say(write), Reply::Error(_))) {
+                let writes = [format!("SET {key} {key}"), format!("HSET hash:{number} {key} {key}")];
+                if writes.iter().any(|write| matches!(client.say(write), Reply::Error(_))) {
+                    continue;
+                }
+                let Ok(replies) = client.try_say_all(&[format!("SET lock:{key} token NX EX 100000")]) else {
+                    closed += 1;
+                    assert!(closed <= crashes, "a connection has closed without a crash");
+                    break;
+                };
+                if !matches!(replies[0], Reply::Error(_)) {
                     acknowledged.lock().unwrap().push(key);
                 }
             }
@@ -225,7 +231,7 @@ fn release_only_cluster_is_upgraded_and_downgraded_under_writes() {
     let (specs, mut nodes) = start_released_cluster(&dir, ("--snapshots", "saved"));
     write_all_types(&nodes[0]);
 
-    let acknowledged = while_writing(&specs, |move_away| {
+    let acknowledged = while_writing(0, &specs, |move_away| {
         for start in [Spec::start, start_released] {
             for at in 0..nodes.len() {
                 move_away(at);
