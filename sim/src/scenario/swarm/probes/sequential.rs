@@ -34,14 +34,21 @@ struct Compared {
     is_write: bool,
     /// Whether the operation reads a counter or a set, which a full node may have to recall.
     reads_collection: bool,
-    /// Whether the operation changes the expiry of an absent key, for which it asks the owners.
-    asks_owners: bool,
+    /// Whether the operation first receives the members' earlier writes. It then removes an element, or changes the
+    /// expiry of an absent key.
+    asks_members: bool,
 }
 
 impl Compared {
     fn read<T: PartialEq + Debug>(keys: &[String], answer: &T, expected: &T) -> Self {
         let difference = (answer != expected).then(|| format!("{answer:?}, expected {expected:?}"));
-        Self { keys: keys.to_vec(), difference, is_write: false, reads_collection: false, asks_owners: false }
+        Self {
+            keys: keys.to_vec(),
+            difference,
+            is_write: false,
+            reads_collection: false,
+            asks_members: false,
+        }
     }
 
     fn collection<T: PartialEq + Debug>(key: String, answer: &T, expected: &T) -> Self {
@@ -74,7 +81,7 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
         let mut session = Session::draw(&stage.cache(node)?, level, &mut stage.rng);
         let began = Instant::now();
         let expires = stage.rng.random_ratio(1, 25);
-        let Compared { keys, difference, is_write, reads_collection, asks_owners } = if expires {
+        let Compared { keys, difference, is_write, reads_collection, asks_members } = if expires {
             model.expire(&mut session, &mut stage.rng).await?
         } else {
             model.operate(&mut session, &mut stage.rng).await?
@@ -92,13 +99,13 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
             }
             (false, true) => ("an owner reads without waiting", Duration::ZERO),
             (false, false) => ("a read takes one exchange", stage.trips(trips)),
-            (true, true) if asks_owners && !stage.is_full() => {
-                ("asking the owners takes one exchange", stage.trips(trips))
+            (true, true) if asks_members && !stage.is_full() => {
+                ("asking the members takes one exchange", stage.trips(trips))
             }
             (true, true) if !stage.is_full() => ("an owner writes without waiting", Duration::ZERO),
             // The node probes an idle owner and forwards the command. That owner then asks the others.
-            (true, false) if asks_owners && level == Consistency::One => {
-                ("asking the owners adds one exchange", stage.trips(trips * 3))
+            (true, false) if asks_members && level == Consistency::One => {
+                ("asking the members adds one exchange", stage.trips(trips * 3))
             }
             // A full node may have to recall the key first.
             (true, _) => {
@@ -144,7 +151,7 @@ impl Model {
     async fn expire(&mut self, session: &mut Session, rng: &mut SmallRng) -> Result<Compared, Failed> {
         let key = self.name("value", rng);
         let (answer, expected) = (session.expire(&key, TTL).await?, self.values.remove(&key).is_some());
-        Ok(Compared { asks_owners: !expected, ..Compared::write(key, &answer, &expected) })
+        Ok(Compared { asks_members: !expected, ..Compared::write(key, &answer, &expected) })
     }
 
     async fn operate(&mut self, session: &mut Session, rng: &mut SmallRng) -> Result<Compared, Failed> {
@@ -184,7 +191,8 @@ impl Model {
             }
             15 => {
                 let expected = self.sets.entry(set.clone()).or_default().remove(member.as_bytes());
-                Compared::write(set.clone(), &session.remove(&set, &member).await?, &expected)
+                let answer = session.remove(&set, &member).await?;
+                Compared { asks_members: true, ..Compared::write(set, &answer, &expected) }
             }
             16..19 => {
                 let expected = self.sets.get(&set).cloned().unwrap_or_default();
@@ -210,7 +218,7 @@ impl Model {
             difference: None,
             is_write: true,
             reads_collection: false,
-            asks_owners: false,
+            asks_members: false,
         })
     }
 }
