@@ -16,7 +16,9 @@ async fn script(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("joins");
     for node in 0..nodes {
         let held = cluster.held_by_all();
-        start(&cluster, node).await;
+        // The first node would otherwise wait for the other seeds.
+        let started = if node == 0 { cluster.start_impatient(node).await } else { cluster.start(node).await };
+        cluster.check_start(node, started);
         if cluster.wait_until_serving(node).await {
             cluster.check_filled(node, &held);
         }

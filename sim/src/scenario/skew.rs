@@ -34,9 +34,15 @@ async fn script(world: World, nodes: usize) -> Figures {
     if let Some(loner) = loner {
         cluster.isolate(loner);
         cluster.jump_clock(loner, rng.random_range(-WILD_MS_MAX + CLOCK_MS_MAX..=WILD_MS_MAX - CLOCK_MS_MAX));
-    }
-    cluster.start_all().await;
-    if loner.is_none() {
+        // Each side founds a cluster of its own.
+        for node in 0..nodes {
+            cluster.check_start(node, cluster.start_impatient(node).await);
+        }
+        for node in 0..nodes {
+            cluster.wait_until_serving(node).await;
+        }
+    } else {
+        cluster.start_all().await;
         draw_links(&world);
     }
     let workload = draw_workload(&cluster);
