@@ -185,6 +185,8 @@ async fn stopped_owner(cluster: &Cluster) -> Result<(), Setback> {
     // With only two owners, the stop would hand its slots over.
     let evictors = [WRITER, 3];
     found(cluster, 4).await;
+    // A founder holds all slots until it has released them.
+    sleep(SPREAD).await;
     let writer = cluster.try_cache(WRITER)?;
     let witness = cluster.try_cache(WITNESS)?;
     let mut keys = keys(80);
