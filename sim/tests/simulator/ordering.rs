@@ -17,9 +17,9 @@ const LAG_LIMIT: Duration = Duration::from_millis(270);
 /// The commands for one type. `K` stands for the key, and `L` for another key with the same hash tag.
 struct Commands {
     setup: &'static str,
-    /// These are answered before the other nodes have them.
+    /// Writes that are answered before the other nodes have them.
     merging: &'static [&'static str],
-    /// These must see every write that was answered before them.
+    /// Commands that must see every write that was answered before them.
     dependent: &'static [&'static str],
     read: &'static str,
 }

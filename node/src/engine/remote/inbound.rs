@@ -12,11 +12,11 @@ use crate::protocols::forwarding::InboundBarrier;
 pub(crate) enum Dependency {
     /// The write merges with any state, so it runs at once.
     Nothing,
-    /// It changes the key's expiry, which has no effect on an absent key.
+    /// The write changes the key's expiry, which has no effect on an absent key.
     Key,
-    /// It removes those of some elements that exist.
+    /// The write removes elements, which has no effect on absent ones.
     Elements,
-    /// It changes the expiries of those of some hash fields that exist.
+    /// The write changes the expiries of hash fields, which has no effect on absent ones.
     Fields,
     /// It cannot merge with a concurrent write, so it runs at the primary.
     Value,

@@ -86,7 +86,7 @@ impl Pipeline {
         let plan = self.plan_here(args);
         let Executor { session, transaction, finder, .. } = &mut self.executor;
         let may_wait = session.engine.replica().fanout.has_peers() && session.authenticated;
-        // The requests that share a fetch need no further barrier.
+        // A request that shares the fetch of an earlier one in its pipeline needs no barrier of its own.
         if !may_wait || self.fetched.followers > 0 || matches!(plan, Plan::Forward) {
             return plan;
         }

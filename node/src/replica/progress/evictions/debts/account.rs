@@ -25,7 +25,7 @@ pub(super) struct Account {
     pub(super) applied: BTreeMap<ActorId, Hlc>,
     /// The union of the debts that this node has applied, as the creditor or because it may have copied from it.
     pub(super) all_applied: Option<Arc<Debt>>,
-    /// The latest of those debts, if this node has inherited it, and the epoch up to which it was applied.
+    /// The debt that this node applied last, if it was inherited, and the epoch up to which it was applied.
     pub(super) inherited: Option<(Arc<Debt>, Hlc)>,
     pub(super) receipts: Receipts,
 }

@@ -17,7 +17,7 @@ use crate::replica::store::{Actors, SLOTS_PER_SHARD, Store};
 /// Why an entry leaves memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::replica::store) enum LossCause {
-    /// Its memory is needed. The flag says whether its latest change is still queued for a peer.
+    /// The entry is evicted. The flag says whether the entry's latest change is still queued for a peer.
     Memory(bool),
     /// It is a foreign copy that only disconnected owners lack.
     Delivered,
