@@ -40,6 +40,9 @@ fn check(world: &World, evicted: &[Index]) {
             };
             let is_provable = has_all && evicted.iter().all(is_comparable);
             assert!(is_proven || !is_provable, "{state:?} has all writes of {evicted:?}");
+
+            let replaces_all = evicted.iter().all(|entry| entry.newest().time < state.stamp().time);
+            assert!(is_proven || !replaces_all, "{state:?} has replaced {evicted:?}");
         }
     }
 }

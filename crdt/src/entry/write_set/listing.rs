@@ -118,14 +118,16 @@ impl Listing {
         self.expiry = self.expiry.max(epoch);
     }
 
-    /// Returns whether both have one type, and together at most `limit` puts and shares.
+    /// Returns whether both together have at most `limit` puts and shares.
     pub(super) fn can_join(&self, other: &Self, limit: usize) -> bool {
         let len = |listing: &Self| listing.puts.held.len() + listing.shares.len();
-        self.kind.zip(other.kind).is_none_or(|(ours, theirs)| ours == theirs)
-            && len(self) + len(other) <= 2 * limit
+        len(self) + len(other) <= 2 * limit
     }
 
     pub(super) fn join(&mut self, other: &Self) {
+        if self.kind.zip(other.kind).is_some_and(|(ours, theirs)| ours != theirs) {
+            return self.join_other_type(other);
+        }
         self.raise(other.epoch);
         self.latest = self.latest.max(other.latest);
         self.expiry = self.expiry.max(other.expiry);
@@ -155,6 +157,15 @@ impl Listing {
             }
         }
         insert_sorted(&mut self.put_expiries, added, |(put, _)| *put);
+    }
+
+    /// Keeps the type that was written last, in an epoch that ends the other's writes.
+    fn join_other_type(&mut self, other: &Self) {
+        let (epoch, earlier) = (self.epoch.max(other.epoch), self.latest.min(other.latest));
+        if self.latest < other.latest {
+            self.clone_from(other);
+        }
+        self.raise(if earlier > epoch { earlier.just_after() } else { epoch });
     }
 
     /// Lists the first dots of the shares that `other` has seen and no longer holds, in order.

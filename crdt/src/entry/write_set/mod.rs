@@ -116,7 +116,7 @@ impl WriteSet {
         }
     }
 
-    /// Adds the writes of `other`. The result is [unknown](Self::UNKNOWN) if no list can hold both.
+    /// Adds the writes of `other`. The result is [unknown](Self::UNKNOWN) if the list would be too long.
     pub fn join(&mut self, other: &Self) {
         if self.includes(other) {
             return;
