@@ -1,6 +1,6 @@
 //! The writes to one key that a node has evicted, and whether a copy of the key has them.
 
-use rumour_crdt::{Entry, Hlc, WriteSet};
+use rumour_crdt::{Entry, Hlc, Stamp, WriteSet};
 use serde::{Deserialize, Serialize};
 
 /// The writes to a key that were evicted.
@@ -32,6 +32,11 @@ impl EvictedWrite {
     /// Returns whether a whole state provably contains or replaces the writes.
     pub(crate) fn is_within(&self, state: &Entry) -> bool {
         state.stamp().time > self.time || state.write_test()(&self.writes)
+    }
+
+    /// Returns whether these writes provably replace all of a copy whose latest write is `newest`.
+    pub(crate) fn has_replaced(&self, newest: Stamp) -> bool {
+        self.writes.epoch().is_some_and(|epoch| epoch > newest)
     }
 
     /// Returns whether every copy that has these writes also has those of `other`.

@@ -56,7 +56,7 @@ impl Store {
         if !self.may_evict(key, || entry.expiry().at_ms.is_some()) {
             self.memory.misses_unevictable.store(true, Relaxed);
             // A tombstone, or a state whose successor was evicted, has nothing that must be fetched again.
-            if !entry.is_dead(now_ms) && !shard.recent.has_evicted_after(hash, time) {
+            if !entry.is_dead(now_ms) && !self.is_superseded(shard, at, &entry) {
                 self.slots.complete.remove(slot);
             }
         }

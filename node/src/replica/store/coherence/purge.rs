@@ -106,8 +106,14 @@ impl Store {
 
     fn drop_if_outdated(&self, shard: &mut Shard, at: Position, scope: &PurgeScope<'_>, purged: &mut Purged) {
         let slot = usize::from(at.slot);
+        // Under `volatile-ttl`, a copy without an expiry may have been replaced by a value that had one.
+        let is_replaced = |record: &Record| {
+            let newest = record.newest(shard.actors());
+            self.may_evict(record.key(), || true)
+                && scope.debt.keys.get(at.hash).is_some_and(|write| write.has_replaced(newest))
+        };
         match self.outdated_record(shard, at, scope) {
-            Some(record) if self.may_drop(slot, record) => {
+            Some(record) if self.may_drop(slot, record) || is_replaced(record) => {
                 if let Some(observer) = &self.observer {
                     record.read(shard.actors(), |entry| observer.purged(&self.node, record.key(), entry));
                 }

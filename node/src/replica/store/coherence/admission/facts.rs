@@ -132,7 +132,7 @@ impl Store {
         let doubts = || self.doubts(shard, slot, hash);
         // An entry that may not be evicted is refused only on evidence about its own key.
         if !self.may_evict(key, || entry.expiry().at_ms.is_some())
-            && !shard.recent.has_evicted_after(hash, entry.newest().time)
+            && !self.is_superseded(shard, at, entry)
             && doubts().iter().all(|doubt| !doubt.is_delta || doubt.write.is_within(entry))
         {
             return true;

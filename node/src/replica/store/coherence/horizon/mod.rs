@@ -9,10 +9,11 @@ mod recall;
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use rumour_crdt::Hlc;
 use rumour_crdt::reconcile::Position;
+use rumour_crdt::{Entry, Hlc};
 
 use crate::base::database::{JOURNAL, database_of};
+use crate::replica::store::apply::Located;
 use crate::replica::store::layout::record::Record;
 use crate::replica::store::layout::shard::Shard;
 use crate::replica::store::{EvictionPolicy, SLOTS_PER_SHARD, Store};
@@ -124,6 +125,19 @@ impl Store {
         let shard = self.shard(slot);
         shard.recent.may_have_evicted_after(slot, hash, time)
             || self.progress.doubt_from_debts(slot, hash).is_some_and(|doubt| doubt.write.time > time)
+    }
+
+    /// Returns whether a later state of this very key is known to have been evicted.
+    pub(in crate::replica::store) fn is_superseded(
+        &self,
+        shard: &Shard,
+        at: Located<'_>,
+        entry: &Entry,
+    ) -> bool {
+        let newest = entry.newest();
+        let owed = || self.progress.doubt_from_debts(at.slot, at.hash);
+        shard.recent.has_evicted_after(at.hash, newest.time)
+            || owed().is_some_and(|doubt| doubt.write.has_replaced(newest))
     }
 
     /// Returns whether this node's limits and policy could soon make it evict a key.

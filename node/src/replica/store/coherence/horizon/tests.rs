@@ -113,6 +113,19 @@ fn value_without_an_expiry_is_discarded_only_if_a_later_write_to_its_key_was_evi
 }
 
 #[test]
+fn value_without_an_expiry_is_discarded_if_a_debt_names_its_replacement() {
+    let store = store_of(ME, EvictionPolicy::VolatileTtl);
+    let stamp = Stamp { time: at(200), actor: WRITER, seq: 200 };
+    send(&store, Entry::value("expiring".into(), Some(60_000), stamp, None), WRITER, 200);
+    store.drop_stale(KEY);
+    [300, 2_300, 9_000].into_iter().for_each(|ms| _ = store.review_evictions(at(ms), None));
+
+    assert_eq!(send(&store, value("lasting", 100), OTHER, 9_000), Applied::Discarded);
+
+    assert!(store.slots.complete.contains(usize::from(slot_of(KEY))));
+}
+
+#[test]
 fn discarded_delta_does_not_refuse_a_later_value_without_an_expiry() {
     let store = store_of(ME, EvictionPolicy::VolatileTtl);
     store.inherit_horizon(slot_of(KEY), at(500), at(500), SlotContents::Served);
@@ -352,7 +365,7 @@ fn unconfirmed_eviction_purges_the_older_copy_unless_its_node_evicts_nothing() {
         (EvictionPolicy::AllKeysLfu, value("old", 100), None),
         (EvictionPolicy::AllKeysLfu, value("new", 200), Some("new")),
         (EvictionPolicy::NoEviction, value("old", 100), Some("old")),
-        (EvictionPolicy::VolatileTtl, value("old", 100), Some("old")),
+        (EvictionPolicy::VolatileTtl, value("old", 100), None),
     ] {
         let creditor = store_of(OTHER, policy);
         send(&creditor, held, WRITER, 200);
