@@ -1,6 +1,8 @@
 //! Merges an [admitted](super::coherence::admission) entry with the stored one, under the lock of its shard.
 
-use rumour_crdt::{ActorId, Contents, Entry, Merged};
+use std::ops::Range;
+
+use rumour_crdt::{ActorId, Contents, Entry, Merged, Stamp};
 
 use super::apply::{Applied, Dead, Delivery, Located, life_ms};
 use super::coherence::admission::{Source, Verdict};
@@ -37,10 +39,9 @@ fn continues(held: &Entry, delta: &Entry, life_ms: u64) -> bool {
     !has_ended(held, life_ms) && !brings_past_expiry
 }
 
-/// Returns whether the state with the lower epoch has contributions that are later than the other's.
-fn is_rebased(one: &Entry, other: &Entry) -> bool {
-    let (low, high) = if one.stamp() < other.stamp() { (one, other) } else { (other, one) };
-    low.stamp() < high.stamp() && low.contents().is_some_and(|contents| contents.latest() > high.stamp())
+/// Returns a state's epoch and its latest contribution.
+fn span(entry: &Entry) -> Range<Stamp> {
+    entry.stamp()..entry.contents().map_or(Stamp::ZERO, Contents::latest)
 }
 
 impl Store {
@@ -98,14 +99,16 @@ impl Store {
                 *present = Some(incoming);
                 return applied(Merged { changed: true, ..Merged::default() });
             };
-            let is_rebased = is_rebased(entry, &incoming);
+            let spans = [span(entry), span(&incoming)];
+            // The merge can itself raise the epoch, at the end of a life or a change of type.
+            let is_rebased = |epoch| spans.iter().any(|span| span.start < epoch && epoch < span.end);
             match self.merge_states(key, entry, incoming, now_ms, life_ms) {
                 None => Applied::NeedsWhole,
                 // Each owner's record of the ended contributions depends on the order of its merges. Eviction may have begun
                 // without this node's knowledge, or begin before the next session.
                 Some(merged)
-                    if is_rebased
-                        && merged.changed
+                    if merged.changed
+                        && is_rebased(entry.stamp())
                         && self.slots.held.contains(at.slot)
                         && self.may_any_evict() =>
                 {
@@ -190,5 +193,44 @@ impl Store {
             observer.merged(&self.node, key, before.as_ref(), &incoming, entry);
         }
         Some(merged)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rumour_crdt::{Amount, Data, Kind, Origin};
+
+    use super::*;
+    use crate::replica::store::tests::{at, store_with};
+    use crate::replica::store::{EntrySender, EvictionPolicy, MemoryLimit};
+
+    const WRITER: ActorId = ActorId::new(2);
+
+    fn stamp(ms: u64) -> Stamp {
+        Stamp { time: at(ms), actor: WRITER, seq: ms }
+    }
+
+    fn counter(started_ms: u64) -> Entry {
+        let (mut entry, stamp) = (Entry::grounded(None, Kind::String, Stamp::ZERO), stamp(started_ms));
+        if let Some(Data::Counter(counter)) = entry.contents_mut().map(|it| it.data_mut(stamp)) {
+            counter.add(Amount::Integer(1), Origin { stamp, unbroken_since: 0 });
+        }
+        entry
+    }
+
+    /// The writer has removed the expired entry, so only the receiver derives the epoch of the new life.
+    #[test]
+    fn epoch_that_a_merge_derives_is_sent_to_the_other_owners() {
+        let limit = MemoryLimit { bytes: Some(1_000_000), policy: EvictionPolicy::AllKeysLru };
+        let store = store_with(ActorId::new(1), limit);
+        let send = |entry, now_ms| {
+            let sender = EntrySender { actor: WRITER, read: at(now_ms) };
+            store.apply(b"k", entry, now_ms, Delivery::ByReplication(sender), |_, _| false)
+        };
+        let mut expiring = counter(100);
+        assert!(expiring.set_expiry(Some(200), stamp(101)));
+        assert!(matches!(send(expiring, 150), Applied::Merged(_)));
+
+        assert!(matches!(send(counter(300), 300), Applied::Spread(_)));
     }
 }
