@@ -71,7 +71,9 @@ async fn check_delta(stage: &mut Stage, writer: usize) -> Checked {
     for member in 0..MEMBERS {
         cache.set_of(key.clone()).insert(format!("{member:.<MEMBER_BYTES$}")).await?;
     }
-    stage.within("queues drain", stage.trips(6), || undrained(stage)).await?;
+    // Earlier losses may have shrunk the congestion window to two packets.
+    let trips = if stage.has_had_faults { MEMBERS as u64 / 2 } else { 0 };
+    stage.within("queues drain", stage.trips(6 + trips), || undrained(stage)).await?;
     let meter = stage.cluster.meter();
     for member in 0..3 {
         cache.set_of(key.clone()).insert(member.to_string()).await?;
