@@ -11,6 +11,7 @@ use super::floor::Reached;
 use super::{Remover, State};
 use crate::base::consistency::Consistency;
 use crate::base::fault_points::Limit;
+use crate::base::lite::is_lite;
 use crate::cluster::slot_runs::SlotRuns;
 use crate::cluster::slot_set::SlotSet;
 use crate::replica::progress::evidence::DirectAccess;
@@ -329,8 +330,8 @@ impl Remover<'_> {
         agreed
     }
 
-    /// Returns the time through which the awaited members have all that this node has, and this node has all their
-    /// writes. Also returns the time before which none of them has a running transfer.
+    /// Returns the time through which the awaited members have all that this node has, and this node has all writes
+    /// of those that own slots. Also returns the time before which none of them has a running transfer.
     fn floor_of(&self, state: &mut State, awaited: &[ActorId], clock: Hlc) -> (Hlc, Hlc) {
         let own = state.marks.settled().at;
         let confirmations = &self.replica.progress().owners().confirmations;
@@ -339,7 +340,10 @@ impl Remover<'_> {
                 state.unawaited.iter().all(|left| report.knows.contains(left))
             };
             let Some(report) = state.reports.get(member).filter(knows) else { return (Hlc::ZERO, Hlc::ZERO) };
-            let floor = confirmations.delivered_until(*member).min(confirmations.received_until(*member));
+            // After a broken link, a worker withholds its confirmations for writes that only owners can still send.
+            let received =
+                if is_lite(member.get()) { Hlc::MAX } else { confirmations.received_until(*member) };
+            let floor = confirmations.delivered_until(*member).min(received);
             (floor.min(report.delivered.at).min(report.released), report.settled.at)
         };
         let all = Vec::from_iter(awaited.iter().map(of_member));
