@@ -57,7 +57,7 @@ impl<'a> Load<'a> {
     }
 
     pub(super) async fn set(&self, key: &str, bytes: u64) -> Checked {
-        self.send(&mut self.connect().await?, &[self.command(&format!("SET {key} V"), bytes)]).await
+        Ok(self.send(&mut self.connect().await?, &[self.command(&format!("SET {key} V"), bytes)]).await?)
     }
 
     /// Writes at the planned rate until `work` ends.
@@ -83,7 +83,11 @@ impl<'a> Load<'a> {
                 ticks.tick().await;
                 let mut commands = vec![self.command(edit, MEMBER_BYTES)];
                 commands.extend((0..values).map(|_| self.command("SET N V", tick_bytes / values)));
-                self.send(&mut client, &commands).await?;
+                match self.send(&mut client, &commands).await {
+                    // A partition can cut a primary off before it answers, which leaves the write in doubt.
+                    Err(Failed::Closed) if self.plan.has_takeovers() => client = self.connect().await?,
+                    sent => sent?,
+                }
             }
         }
     }
@@ -101,7 +105,7 @@ impl<'a> Load<'a> {
         }))
     }
 
-    async fn send(&self, client: &mut Client, commands: &[Vec<String>]) -> Checked {
+    async fn send(&self, client: &mut Client, commands: &[Vec<String>]) -> Result<(), Failed> {
         let writer = self.cluster.try_engine(WRITER)?;
         for commands in commands.chunks(32) {
             client.pipeline(commands).await?;
