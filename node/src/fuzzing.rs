@@ -44,6 +44,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<configuration::StopNotice>(),
     rpc::<Goodbye>(),
     rpc::<KeepDialing>(),
+    rpc::<crate::runtime::Spanned>(),
     rpc::<PausePops>(),
     rpc::<crate::runtime::WatchShortages>(),
     rpc::<Settle>(),

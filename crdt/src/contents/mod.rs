@@ -189,6 +189,17 @@ impl Contents {
         fields.purge_at_most(limit, now_ms) > 0
     }
 
+    /// Returns whether `delta` only puts members of a set or sorted set that exist here, with their scores.
+    pub(crate) fn shows_members_of(&self, delta: &Self) -> bool {
+        match (&self.data, &delta.data) {
+            (Data::Set(ours), Data::Set(theirs)) => ours.shows_puts_of(theirs, |_, ()| true),
+            (Data::SortedSet(ours), Data::SortedSet(theirs)) => {
+                ours.shows_puts_of(theirs, |member, score| member.score().to_bits() == score.0.to_bits())
+            }
+            _ => false,
+        }
+    }
+
     /// Returns whether any element has an expiry.
     pub fn has_expiries(&self) -> bool {
         matches!(&self.data, Data::Map(fields) if fields.has_expiries())
@@ -303,9 +314,12 @@ impl Contents {
             | match (&mut self.data, &other.data) {
                 (Data::Counter(ours), Data::Counter(theirs)) => ours.join(theirs),
                 (Data::Map(ours), Data::Map(theirs)) => ours.merge(theirs, |met| lost(Lost::Element(met))),
-                (Data::SortedSet(ours), Data::SortedSet(theirs)) => {
-                    ours.merge(theirs, |met| lost(Lost::Element(met.map(|score| score.0.to_string().into()))))
-                }
+                (Data::SortedSet(ours), Data::SortedSet(theirs)) => ours.merge(theirs, |met| {
+                    let met = met.map(|score| Bytes::from(score.0.to_string()));
+                    if met.losing_value != met.winning_value {
+                        lost(Lost::Element(met));
+                    }
+                }),
                 // Set members have no value to lose, and a multi-value register keeps all concurrent values.
                 (Data::Set(ours), Data::Set(theirs)) => ours.join(theirs),
                 (Data::Values(ours), Data::Values(theirs)) => ours.join(theirs),

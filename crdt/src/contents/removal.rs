@@ -2,7 +2,7 @@
 
 use super::{Contents, Data};
 use crate::counter::Reset;
-use crate::{Dot, Stamp};
+use crate::{Counter, Dot, Fields, Payload, Stamp};
 
 impl Contents {
     /// Returns whether every put, and every share of a counter, started after `stamp`.
@@ -13,6 +13,23 @@ impl Contents {
             Data::Set(fields) => fields.began_after(stamp),
             Data::SortedSet(fields) => fields.began_after(stamp),
         }
+    }
+
+    /// Returns when the latest share that still counts started, or [`Stamp::ZERO`]. Reads all elements.
+    pub(crate) fn counted_since(&self) -> Stamp {
+        fn of_counter(counter: &Counter) -> Option<Stamp> {
+            counter.shares().map(|(started, _)| started).max()
+        }
+        fn of_fields<P: Payload>(fields: &Fields<P>) -> Option<Stamp> {
+            fields.table_fields().filter_map(|field| of_counter(field.counter()?)).max()
+        }
+        let started = match &self.data {
+            Data::Counter(counter) => of_counter(counter),
+            Data::Map(fields) => of_fields(fields),
+            Data::SortedSet(fields) => of_fields(fields),
+            Data::Set(_) | Data::Values(_) => None,
+        };
+        started.unwrap_or(Stamp::ZERO)
     }
 
     /// Returns whether some put was seen by both.

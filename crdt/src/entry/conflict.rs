@@ -18,6 +18,8 @@ pub struct Merged {
     /// Whether the merged state was superseded by a later write of the whole key, or met later contributions
     /// to another epoch.
     pub overtaken: bool,
+    /// Whether the change only put members of a set or sorted set again, so that no reader can see it.
+    pub is_repeat: bool,
     /// The number of writes that lost to a concurrent write.
     pub conflicts: usize,
     /// Details of the first conflicts, at most 16.

@@ -8,7 +8,7 @@ use crate::{Contents, Dot, Kind, Stamp, VersionVector};
 impl Entry {
     /// Returns whether anything is left of this state or delta after [`remove_before`](Self::remove_before).
     pub fn outlives(&self, epoch: Stamp) -> bool {
-        self.stamp >= epoch || self.last_contribution() > epoch
+        self.stamp >= epoch || self.last_lasting_write() > epoch
     }
 
     /// Removes the writes that started before `epoch`, as a delete with that stamp does. A delta that has later
@@ -19,7 +19,7 @@ impl Entry {
             delete.contents = self.contents().map(|contents| Box::new(Contents::delta(contents.kind())));
         }
         // The loss of the earlier writes is intended, and no conflict.
-        let _ = self.merge(&delete);
+        let _ = self.merge_with_expiry(&delete, 0, &|_| false);
     }
 
     /// Returns whether the epoch's write stored a value, even if that has expired since.
@@ -41,13 +41,15 @@ impl Entry {
         }
     }
 
-    /// Returns the latest write that can outlive the epoch: a contribution, or an expiry that was not set on a value.
+    #[inline]
     pub(super) fn last_contribution(&self) -> Stamp {
-        match (&self.contents, &self.expiry_register) {
-            (None, _) => Stamp::ZERO,
-            (Some(contents), Some(register)) if !self.is_value() => contents.latest().max(register.newest()),
-            (Some(contents), _) => contents.latest(),
-        }
+        self.contents().map_or(Stamp::ZERO, Contents::latest)
+    }
+
+    /// Returns the latest write that can outlive a delete: a contribution, or an expiry that was not set on a value.
+    pub(super) fn last_lasting_write(&self) -> Stamp {
+        let register = self.expiry_register.as_ref().filter(|_| !self.is_value());
+        self.last_contribution().max(register.map_or(Stamp::ZERO, |register| register.newest()))
     }
 
     /// Returns whether the states need [`merge_across_epochs`](Self::merge_across_epochs). Otherwise they have one
@@ -152,10 +154,7 @@ impl Entry {
             return (earlier.just_after(), kind);
         }
         let replaces_value = |side: &Self| {
-            !side.is_value()
-                && side.last_contribution() > high.stamp
-                && (kind != Some(Kind::String)
-                    || side.expiry_register.as_ref().is_some_and(|register| register.newest() > high.stamp))
+            !side.is_value() && side.last_contribution() > high.stamp && kind != Some(Kind::String)
         };
         let is_replaced = high.is_value() && (replaces_value(self) || replaces_value(other));
         (if is_replaced { high.stamp.successor() } else { high.stamp }, kind)
@@ -165,8 +164,11 @@ impl Entry {
     /// for the visible contributions that end.
     pub(super) fn raised(&self, epoch: Stamp, kind: Option<Kind>, dropped: &mut dyn FnMut(Dot)) -> Self {
         let has_kind = self.contents().is_none_or(|contents| Some(contents.kind()) == kind);
-        if self.stamp == epoch && has_kind {
-            return self.clone();
+        if self.stamp == epoch {
+            // Contents of another type have no contributions after the epoch, but their expiry belongs to it.
+            return kind
+                .filter(|_| !has_kind)
+                .map_or_else(|| self.clone(), |kind| self.with_contents(Contents::delta(kind)));
         }
         let mut raised = Self::of_epoch(epoch);
         raised.seen.join(&self.seen);
@@ -179,9 +181,6 @@ impl Entry {
         let mut kept = contents.started_after(epoch, dropped);
         kept.set_on_value(false);
         raised.contents = Some(Box::new(kept));
-        if !self.is_value() {
-            raised.inherit_expiry(self);
-        }
         raised
     }
 

@@ -316,7 +316,7 @@ impl Entry {
         (self.stamp == other.stamp).then(|| (ours.min(theirs), ours.max(theirs)))
     }
 
-    /// Adopts the expiries of `earlier`, a counter or collection of a lower epoch, that were set after this epoch.
+    /// Adopts the expiries of `earlier`, a state of a lower epoch without a value, that were set after this epoch.
     pub(super) fn inherit_expiry(&mut self, earlier: &Self) {
         match earlier.expiry_register.as_deref().filter(|register| register.newest() > self.stamp) {
             None => {}

@@ -1,6 +1,9 @@
 //! The end of a key's life, and the local steps that keep it ended while replicas remove its record at different times.
 
-use super::{Body, Entry, ExpiryPolicy, Merged, NEVER};
+use std::borrow::Cow;
+
+use super::earlier_expiry::EarlierExpiry;
+use super::{Body, Entry, Expiry, ExpiryPolicy, Merged, NEVER};
 use crate::counter::Reset;
 use crate::{Contents, Dot, Hlc, Stamp};
 
@@ -15,24 +18,54 @@ impl Entry {
     /// A replica that has removed a dead key's record starts the key again without knowing its old expiry. So if
     /// one side is dead and the other began after its end, the dead side is first prepared as for a write. A delta
     /// does not show when its key began, so it never ends a dead state: ask for the whole key instead.
+    ///
+    /// The change of the expiry with the highest stamp wins, even if it was made in a lower epoch. It does not revive
+    /// a value that has expired. Increments that outlive a delete keep the expiry that their writer has seen.
     #[inline]
     pub fn receive(&mut self, incoming: &Self, now_ms: u64) -> Merged {
+        self.receive_by(incoming, now_ms, &|_| false)
+    }
+
+    /// Like [`receive`](Self::receive). An expiry that `is_automatic` was not chosen by a client, and so does not pass from
+    /// or to a value of another epoch.
+    #[inline]
+    pub fn receive_by(
+        &mut self,
+        incoming: &Self,
+        now_ms: u64,
+        is_automatic: &dyn Fn(Expiry) -> bool,
+    ) -> Merged {
         if let Some((ours, theirs)) = self.contents.as_mut().zip(incoming.contents()) {
             ours.follow_purges(theirs);
         }
-        if self.expires_at_ms == NEVER && incoming.expires_at_ms == NEVER {
-            return self.merge(incoming);
-        }
-        if !incoming.is_delta() && self.yields_to(incoming, now_ms) {
+        let mut incoming = Cow::Borrowed(incoming);
+        let has_expiry = self.expires_at_ms != NEVER || incoming.expires_at_ms != NEVER;
+        let has_ended = has_expiry && !incoming.is_delta() && self.yields_to(&incoming, now_ms);
+        if has_ended {
             self.end_life(now_ms, incoming.contents());
-            return Merged { changed: true, ..self.merge(incoming) };
+        } else if has_expiry
+            && (!incoming.is_delta() || incoming.has_lapsed(now_ms))
+            && incoming.yields_to(self, now_ms)
+        {
+            incoming.to_mut().end_life(now_ms, self.contents());
         }
-        if (!incoming.is_delta() || incoming.has_lapsed(now_ms)) && incoming.yields_to(self, now_ms) {
-            let mut ended = incoming.clone();
-            ended.end_life(now_ms, self.contents());
-            return self.merge(&ended);
-        }
-        self.merge(incoming)
+        let was_shown = self.shows_members_of(&incoming);
+        let mut merged = self.merge_with_expiry(&incoming, now_ms, is_automatic);
+        merged.changed |= has_ended;
+        merged.is_repeat = was_shown && self.shows_members_of(&incoming);
+        merged
+    }
+
+    /// Returns whether `delta` only puts members of a set or sorted set that this state shows, with their scores.
+    #[inline]
+    fn shows_members_of(&self, delta: &Self) -> bool {
+        let both = self.contents().zip(delta.contents());
+        both.is_some_and(|(ours, theirs)| {
+            theirs.is_delta()
+                && delta.stamp == self.stamp
+                && delta.last_expiry() <= self.last_expiry()
+                && ours.shows_members_of(theirs)
+        })
     }
 
     /// Returns this state from another replica without the parts that the receiver once had and no longer holds,
@@ -66,15 +99,21 @@ impl Entry {
         let is_dead = |stamp: Stamp| stamp > epoch && !stamp.is_derived() && has_merged(stamp);
         let is_value = self.is_value();
         let ends_value = is_value && is_dead(self.stamp);
-        let ends_expiry = !is_value
-            && self.expires_at_ms != NEVER
-            && held.is_none_or(|held| held.last_expiry() < self.last_expiry())
-            && is_dead(self.last_expiry());
         // A receiver that has removed the record of an emptied collection need not change the sender's.
         let contents = self.contents().filter(|contents| held.is_some() || !contents.is_empty());
         // The receiver may have removed more of a share than this copy shows.
         let contents = contents
             .and_then(|contents| contents.without(held.and_then(Self::contents), Reset::Final, &is_dead));
+        // Increments that outlive a delete keep the expiry that their writer has seen.
+        let counts_on = || {
+            let left = contents.as_ref().or(self.contents());
+            !self.is_due(now_ms) && left.is_some_and(|left| left.counted_since() > Stamp::ZERO)
+        };
+        let ends_expiry = !is_value
+            && self.expires_at_ms != NEVER
+            && held.is_none_or(|held| held.last_expiry() < self.last_expiry())
+            && is_dead(self.last_expiry())
+            && !counts_on();
         if !ends_value && !ends_expiry && contents.is_none() {
             return None;
         }
@@ -86,7 +125,9 @@ impl Entry {
         }
         let mut kept = contents.map_or_else(|| self.clone(), |contents| self.with_contents(contents));
         if ends_value {
+            let expiry = EarlierExpiry::of(&kept).filter(|_| !self.is_due(now_ms));
             kept = kept.without_value();
+            expiry.into_iter().for_each(|expiry| _ = kept.carry_expiry(expiry, now_ms, &|_| false));
         } else if ends_expiry {
             kept.drop_expiry();
         }
@@ -125,7 +166,7 @@ impl Entry {
             return false;
         }
         let end = if self.is_emptied(now_ms) { self.newest() } else { self.epoch_after_expiry() };
-        let first = if other.is_value() { other.stamp } else { other.last_contribution() };
+        let first = if other.is_value() { other.stamp } else { other.last_lasting_write() };
         let is_separate = |contents: &Contents| {
             contents.began_after(end) && self.contents().is_none_or(|ours| !ours.shares_a_dot(contents))
         };

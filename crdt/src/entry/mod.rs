@@ -9,6 +9,7 @@ mod conflict;
 mod contribute;
 mod difference;
 mod draft;
+mod earlier_expiry;
 mod epochs;
 mod expiry;
 mod header;
@@ -63,8 +64,7 @@ pub enum Body {
     Expired,
 }
 
-/// The expiry of a value. It is a separate register tied to the value's stamp, so it can be changed without
-/// rewriting the value and never applies to a later value.
+/// The expiry of a key. It is a separate register, so it can be changed without rewriting the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expiry {
     /// The first Unix millisecond at which the value is expired; `None` if it never expires.
@@ -81,8 +81,8 @@ pub struct Expiry {
 /// has epoch [`Stamp::ZERO`].
 ///
 /// - Of two types, the one written last wins, and the epoch rises to just after the other's last write.
-/// - An expiry that was set on a value ends with that value. Any other expiry counts by its stamp. Such an expiry,
-///   or a collection, replaces an earlier concurrent value.
+/// - A collection replaces an earlier concurrent value.
+/// - An expiry ends with its epoch. [`receive`](Self::receive) applies a later change of it to the higher epoch.
 /// - Of two expiries in one epoch the higher stamp wins, unless a policy says otherwise
 ///   ([`set_expiry_by`](Self::set_expiry_by)). If both stamps are equal, the expired body wins. The contributions
 ///   of an expired entry are hidden rather than dropped, because a newer expiry may revive them.

@@ -21,6 +21,12 @@ fn merged(one: &Entry, two: &Entry) -> Entry {
     entry
 }
 
+fn received(one: &Entry, two: &Entry) -> Entry {
+    let mut entry = one.clone();
+    let _ = entry.receive(two, 0);
+    entry
+}
+
 fn transmitted(entry: &Entry) -> Entry {
     let wire = bincode::serde::encode_to_vec(entry, bincode::config::standard()).unwrap();
     bincode::serde::decode_from_slice(&wire, bincode::config::standard()).unwrap().0
@@ -69,7 +75,13 @@ fn concurrent_writes_are_reported_once_with_the_losing_value() {
         let first = Entry::merge(&mut entry, from);
         assert_eq!(
             first,
-            Merged { changed: true, overtaken, conflicts: 1, described: vec![expected.clone()] }
+            Merged {
+                changed: true,
+                overtaken,
+                is_repeat: false,
+                conflicts: 1,
+                described: vec![expected.clone()]
+            }
         );
         assert_eq!(entry.body(), high.body());
         assert_eq!(Entry::merge(&mut entry, from), Merged { overtaken, ..Merged::default() });
@@ -460,9 +472,9 @@ fn redelivery_of_a_losing_expiry_leaves_a_full_vector_unchanged() {
         let winner = ending(&winner, LastWriter, Some(200), stamp(50, 1, 2));
         let winner = ending(&winner, policy, Some(300), stamp(60, 1, 3));
         for (into, from) in [(&winner, &loser), (&loser, &winner), (&winner, &rival), (&rival, &winner)] {
-            let mut both = merged(into, from);
+            let mut both = received(into, from);
             assert_eq!((ends(&both), both.counted_integer()), (Some(300), Some(2)));
-            let again = Entry::merge(&mut both, from);
+            let again = both.receive(from, 0);
             assert_eq!((again.changed, again.conflicts), (false, 0), "{into:?} and {from:?}");
         }
     }
@@ -573,7 +585,18 @@ fn delete_ends_only_the_earlier_of_two_competing_expiries() {
     let late = ending(&set, ExpiryPolicy::Shortest, Some(900), stamp(40, 3, 1));
     let both = merged(&early, &late);
     assert_eq!(ends(&both), Some(100));
-    assert_eq!(ends(&merged(&both, &Entry::tombstone(stamp(30, 4, 1), None))), Some(900));
+    assert_eq!(ends(&received(&both, &Entry::tombstone(stamp(30, 4, 1), None))), Some(900));
+}
+
+#[test]
+fn automatic_expiry_does_not_reach_a_later_value() {
+    let old =
+        ending(&value("old", stamp(10, 1, 1), None), ExpiryPolicy::LastWriter, Some(900), stamp(30, 1, 2));
+    for (is_automatic, at_ms) in [(true, None), (false, Some(900))] {
+        let mut new = value("new", stamp(20, 2, 1), None);
+        let _ = new.receive_by(&old, 0, &|_| is_automatic);
+        assert_eq!((new.live_value(0), ends(&new)), (Some("new".into()), at_ms));
+    }
 }
 
 #[test]

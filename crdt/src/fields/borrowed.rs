@@ -94,6 +94,15 @@ impl<'a> ElementRef<'a> {
         if sum.is_nan() { 0.0 } else { sum }
     }
 
+    /// Returns whether a put of `value` would leave this member of a set or sorted set as it is.
+    pub fn is_member_with(&self, value: PayloadRef<'_>) -> bool {
+        match value {
+            PayloadRef::Member => true,
+            PayloadRef::Score(score) => self.score().to_bits() == score.to_bits(),
+            PayloadRef::Bytes(_) => false,
+        }
+    }
+
     /// Returns [`Field::text`] for a field of a map.
     pub fn text(&self) -> Bytes {
         string_of(self.put.map(PayloadRef::bytes), self.sum).unwrap_or_default()

@@ -46,6 +46,16 @@ impl<P: Payload> Fields<P> {
         self.seen.join(&other.seen) | changed
     }
 
+    /// Returns whether `delta` has nothing but puts, and each has the same value as the element here.
+    pub(crate) fn shows_puts_of(&self, delta: &Self, is_same: impl Fn(Member<'_, P>, &P) -> bool) -> bool {
+        let is_shown = |listed: Member<'_, P>| {
+            let field = listed.field();
+            let both = field.top().and_then(|put| Some((self.member(&listed.name(), 0)?, &put.value)));
+            field.counter().is_none() && both.is_some_and(|(member, value)| is_same(member, value))
+        };
+        !delta.is_empty() && delta.fields.members().all(is_shown)
+    }
+
     /// Returns whether both are full states, and `other` is large, has most of the elements and has seen new writes.
     fn is_fragment_beside(&self, other: &Self) -> bool {
         other.len() >= ADOPTED_MIN

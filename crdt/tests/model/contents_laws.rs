@@ -285,15 +285,15 @@ fn assert_eventful(kinds: &'static [Kind], more: &[&[&str]]) {
         "hidden contents shown again",
         "rival ends",
         "contributions that outlived their epoch",
-        "expiries that outlived their epoch",
         "values replaced by contributions",
     ];
     let mut runner = TestRunner::deterministic();
     let mut happened = Happened::new();
     let rare = |happened: &Happened| {
         let expected = always.iter().chain(more.iter().copied().flatten());
-        // Histories of counters alone need not produce the delta events.
-        let mut expected = expected.filter(|what| kinds != [Kind::String] || !what.ends_with("deltas"));
+        // Histories of counters alone need not produce the delta events, and a counter replaces no value.
+        let needs_collection = |what: &str| what.ends_with("deltas") || what.starts_with("values replaced");
+        let mut expected = expected.filter(|what| kinds != [Kind::String] || !needs_collection(what));
         expected.find(|what| happened.get(*what).copied().unwrap_or_default() < 5).copied()
     };
     let mut histories = 0..2048;

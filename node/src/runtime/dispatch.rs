@@ -7,7 +7,7 @@ use rumour_transport::{PeerInfo, RequestRefused};
 
 use super::Runtime;
 use super::clocks::ReadClock;
-use super::configuration::AsksForAll;
+use super::configuration::{AsksForAll, Spanned};
 use super::connections::Greeting;
 use super::control::FiguresRequest;
 use super::forget::Forgotten;
@@ -86,6 +86,7 @@ impl Runtime {
             Candidacy::KIND => request.serve::<Candidacy>(self).await,
             LeaseRequest::KIND => request.serve::<LeaseRequest>(self).await,
             AsksForAll::KIND => request.serve::<AsksForAll>(self).await,
+            Spanned::KIND => request.serve::<Spanned>(self).await,
             ForgetSeed::KIND => request.serve::<ForgetSeed>(self).await,
             Forgotten::KIND => request.serve::<Forgotten>(self).await,
             Maintenance::KIND => request.serve::<Maintenance>(self).await,

@@ -295,7 +295,10 @@ fn slots_have_their_own_primaries_if_nodes_own_different_keys() {
     assert_eq!(client.say("MSETNX {a}1 v {a}2 v"), line(":1"));
     assert_eq!(spanning(), 0);
     let pairs = Vec::from_iter((0..30).map(|key| format!("m{key} v"))).join(" ");
-    assert_eq!(client.say(&format!("MSETNX {pairs}")), line(":1"));
+    assert!(is_error(&client.say(&format!("MSETNX {pairs}")), "CROSSSLOT"));
+    assert_eq!(spanning(), 0);
+    let keys = Vec::from_iter((0..30).map(|key| format!("l{key}"))).join(" ");
+    client.say(&format!("LMPOP 30 {keys} LEFT"));
     assert_eq!(spanning(), 1);
     assert!(nodes.iter().any(|door| warns(door, "different primaries")));
 }

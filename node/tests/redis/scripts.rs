@@ -157,14 +157,14 @@ fn the_permissions_of_the_receiving_node_apply_inside_a_script() {
 }
 
 #[test]
-fn an_undeclared_key_must_be_owned_by_the_primary() {
+fn a_script_needs_one_hash_tag_if_nodes_own_different_keys() {
     let nodes = Nodes::start(2, |node| node.replicas(Replicas::Count(NonZeroU16::MIN)));
     let mut client = nodes[0].client();
     let keys = Vec::from_iter((0..20).map(|index| format!("k{index}")));
     let keys = Vec::from_iter(keys.iter().map(String::as_str));
     let script = "for i = 0, 19 do redis.call('incr', 'k' .. i) end return 1";
-    assert_eq!(eval(&mut client, script, &keys), line(":1"));
-    assert!(is_error(&eval(&mut client, script, &[]), "ERR the script used an undeclared key"));
+    assert!(is_error(&eval(&mut client, script, &keys), "CROSSSLOT"));
+    assert!(is_error(&eval(&mut client, script, &[]), "CROSSSLOT"));
     for key in keys {
         assert_eq!(
             eval(&mut client, "return redis.call('incr', '{' .. KEYS[1] .. '}:more')", &[key]),

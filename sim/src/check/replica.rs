@@ -123,7 +123,7 @@ impl Replica {
             Some(before) if before.contents().or(incoming.contents()).is_some() => {
                 after.stamp() >= before.stamp().max(incoming.stamp())
             }
-            Some(before) => Face::of(after) == higher(before, incoming),
+            Some(before) => Face::of(after) == merged_face(before, incoming, after),
             None => Face::of(after) == Face::of(incoming),
         };
         require(is_later, "a merge keeps the later state", || {
@@ -264,7 +264,16 @@ impl Replica {
     }
 }
 
-/// Returns the expected result of merging two registers: the higher state or, if the ranks are equal, the expired one.
+/// Returns the expected result of merging two registers. If `after` has taken a later change of the expiry from the lower
+/// epoch, it must have a value that had not expired.
+fn merged_face<'a>(one: &'a Entry, other: &'a Entry, after: &Entry) -> Face<'a> {
+    let face = higher(one, other);
+    let later = [one.expiry(), other.expiry()].into_iter().find(|it| it.stamp > face.expiry.stamp);
+    let carried = later.filter(|later| *later == after.expiry() && face.visible().is_some());
+    Face { expiry: carried.unwrap_or(face.expiry), ..face }
+}
+
+/// Returns the winner of two registers: the higher state or, if the ranks are equal, the expired one.
 fn higher<'a>(one: &'a Entry, other: &'a Entry) -> Face<'a> {
     let (one, other) = (Face::of(one), Face::of(other));
     let other_wins = match other.rank().cmp(&one.rank()) {

@@ -123,7 +123,11 @@ impl Outcome<'_> {
         };
         let expected = ledger.expected();
         let owned = expected.iter().filter(|(key, _)| engine.holds(key) && !self.is_excused_by_eviction(key));
-        let wrong = Vec::from_iter(owned.filter(|(key, wanted)| !is_right(key, wanted)));
+        let is_carried = |key: &Bytes, wanted: &Entry| {
+            ledger.with_later_expiries(key, wanted).iter().any(|it| is_right(key, it))
+        };
+        let wrong =
+            Vec::from_iter(owned.filter(|(key, wanted)| !is_right(key, wanted) && !is_carried(key, wanted)));
         require(wrong.is_empty(), "the latest acknowledged write wins", || {
             let shown = wrong.iter().take(DIFFERENCES_SHOWN);
             let shown =

@@ -1,6 +1,7 @@
 //! The scenarios that the binary offers. Each lists the situations that a sweep must reach to count as a real
 //! test.
 
+mod any_node;
 mod busy_keys;
 mod churn;
 mod clock_jump;
@@ -213,6 +214,7 @@ pub fn all() -> &'static [Scenario] {
         costs::SCENARIO,
         forwarding::SCENARIO,
         one_server::SCENARIO,
+        any_node::SCENARIO,
         wide_skew::SCENARIO,
         minority::SCENARIO,
         placement::PLACEMENT,

@@ -5,9 +5,11 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue should panic")]
 
 mod abandoned;
+mod atomic_commands;
 mod cli;
 mod clocks;
 mod command_costs;
+mod command_pairs;
 mod contract;
 mod crdt_values;
 mod departed;

@@ -4,6 +4,7 @@ use std::num::NonZeroU16;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use rumour::internals::LocalServer;
 use rumour_sim::Simulation;
 use rumour_sim::cluster::Cluster;
 use rumour_sim::net::LinkFaults;
@@ -250,5 +251,68 @@ fn concurrent_and_pipelined_removals_share_their_rounds() {
         join_all((0..50).map(|_| call(&cluster, 0, &pipeline))).await;
         assert!(began.elapsed() <= Duration::from_millis(12), "{:?}", began.elapsed());
         assert!(datagrams() - before < 30, "{}", datagrams() - before);
+    });
+}
+
+#[test]
+fn unchanged_member_aborts_no_transaction_and_causes_no_event_or_conflict() {
+    run(3, |cluster| async move {
+        let connect = |node| LocalServer::new(cluster.engine(node).unwrap()).connect();
+        let large = String::from_iter((0..600).map(|member| format!(" member{member}")));
+        call(&cluster, 0, &format!("SADD small a; ZADD ranks 1 a; SADD large a{large}")).await;
+        sleep(SECOND).await;
+        for (key, repeat, change) in [
+            ("small", "SADD small a", "SADD small a b"),
+            ("large", "SADD large a a", "SADD large b"),
+            ("ranks", "ZADD ranks 1 a", "ZADD ranks 2 a"),
+        ] {
+            for (write, is_change) in [(repeat, false), (change, true)] {
+                let (mut watcher, mut reader) = (connect(1), connect(2));
+                watcher.exchange(format!("WATCH {key}\r\n").as_bytes()).await;
+                reader.exchange(format!("HELLO 3\r\nCLIENT TRACKING ON\r\nTYPE {key}\r\n").as_bytes()).await;
+                let conflicts = cluster.conflicts();
+
+                join_all((0..3).map(|node| call(&cluster, node, write))).await;
+                sleep(SECOND / 10).await;
+
+                let replies = watcher.exchange(b"MULTI\r\nPING\r\nEXEC\r\n").await;
+                assert_eq!(replies.ends_with(b"*-1\r\n"), is_change, "{write}");
+                assert_eq!(reader.exchange(b"PING\r\n").await != "+PONG\r\n", is_change, "{write}");
+                assert_eq!(cluster.conflicts(), conflicts, "{write}");
+            }
+        }
+
+        call(&cluster, 0, "CONFIG SET notify-keyspace-events KEA").await;
+        let mut subscriber = connect(0);
+        subscriber.exchange(b"SUBSCRIBE __keyevent@0__:sadd\r\n").await;
+        for (member, events) in [("a", 0), ("c", 1)] {
+            call(&cluster, 0, &format!("SADD small {member}")).await;
+            sleep(SECOND / 10).await;
+            let messages = subscriber.exchange(b"PING\r\n").await;
+            assert_eq!(String::from_utf8_lossy(&messages).matches("small").count(), events);
+        }
+    });
+}
+
+#[test]
+fn login_limiter_always_gets_an_expiry() {
+    run(3, |cluster| async move {
+        for user in 0..27 {
+            let (nodes, key) = ([user % 3, user / 3 % 3, user / 9], format!("tries:{user}"));
+            call(&cluster, nodes[0], &format!("INCR {key}; EXPIRE {key} 600")).await;
+            sleep(SECOND / 10).await;
+
+            call(&cluster, nodes[1], &format!("DEL {key}")).await;
+            sleep(Duration::from_millis(1)).await;
+            if call(&cluster, nodes[2], &format!("INCR {key}")).await == ":1\r\n" {
+                sleep(Duration::from_millis(1)).await;
+                call(&cluster, nodes[0], &format!("EXPIRE {key} 600")).await;
+            }
+
+            sleep(SECOND / 10).await;
+            for node in 0..3 {
+                assert_ne!(call(&cluster, node, &format!("TTL {key}")).await, ":-1\r\n", "{nodes:?}");
+            }
+        }
     });
 }

@@ -44,6 +44,11 @@ fn deployments() {
 }
 
 #[test]
+fn any_node() {
+    assert_passes("any-node", 5);
+}
+
+#[test]
 fn silent_owner() {
     assert_passes("silent-owner", 3);
 }

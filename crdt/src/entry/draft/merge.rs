@@ -57,6 +57,7 @@ impl<'a> Draft<'a> {
         if self.may_have_removed(&theirs, &shares, has_merged) {
             return None;
         }
+        let was_shown = record.is_delta() && later_expiry.is_none() && self.shows_members_of(&theirs);
         if self.header.join(&theirs.header) {
             self.header_changed();
         }
@@ -65,7 +66,21 @@ impl<'a> Draft<'a> {
         if is_whole && !(self.is_visible() && self.is_written_only_by(record.newest().actor)) {
             return None;
         }
-        Some(Merged { changed: self.has_changed, ..merged })
+        let is_repeat = was_shown && self.shows_members_of(&theirs);
+        Some(Merged { changed: self.has_changed, is_repeat, ..merged })
+    }
+
+    /// Returns whether a record only puts members of a set or sorted set that exist here, with their scores.
+    #[inline]
+    fn shows_members_of(&self, theirs: &Opened<'_>) -> bool {
+        let mut are_shown = None;
+        if matches!(theirs.kind, Some(Kind::Set | Kind::SortedSet)) {
+            theirs.peek_elements(|change| {
+                let put = change.put.filter(|_| are_shown != Some(false) && change.counter.is_empty());
+                are_shown = Some(put.is_some_and(|(_, value)| self.shows_member(change.name, value)));
+            });
+        }
+        are_shown == Some(true)
     }
 
     /// Returns whether a state of a higher epoch replaces this one without a conflict or a trace.
@@ -121,7 +136,11 @@ impl<'a> Draft<'a> {
         self.scratch.their_seen = their_seen;
         // Set members have no value to lose, and a multi-value register keeps all concurrent values.
         if matches!(kind, Kind::Map | Kind::SortedSet) {
-            effect.met.into_iter().for_each(|met| merged.report(|| Lost::Element(met).into()));
+            let lost = effect
+                .met
+                .into_iter()
+                .filter(|met| kind == Kind::Map || met.losing_value != met.winning_value);
+            lost.for_each(|met| merged.report(|| Lost::Element(met).into()));
         }
     }
 

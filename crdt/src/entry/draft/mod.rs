@@ -13,7 +13,10 @@ use crate::fields::borrowed::string_of;
 use crate::fields::in_place::{Effect, Operation};
 use crate::fields::packed_fields::{Buffers, PackedFields};
 use crate::packing::Base;
-use crate::{ActorId, Contents, Counter, Data, DotSet, ElementRef, Kind, List, Stamp, Stream, VersionVector};
+use crate::{
+    ActorId, Contents, Counter, Data, DotSet, ElementRef, Kind, List, PayloadRef, Stamp, Stream,
+    VersionVector,
+};
 use write::Recording;
 
 /// The memory that [drafts](Draft) reuse, so that they need not allocate.
@@ -50,6 +53,7 @@ pub struct Draft<'a> {
     /// Whether an element has lost its packed form.
     is_spoiled: bool,
     is_recording: bool,
+    is_repeat: bool,
     drops_shares: bool,
 }
 
@@ -90,6 +94,7 @@ impl<'a> Draft<'a> {
             has_changed: false,
             is_spoiled: false,
             is_recording: false,
+            is_repeat: false,
             drops_shares: false,
         }
     }
@@ -211,6 +216,29 @@ impl<'a> Draft<'a> {
     /// Calls `read` with an element if it is visible.
     pub fn read_element(&self, name: &[u8], read: &mut dyn FnMut(ElementRef<'_>)) {
         self.read_listed(name, &mut |element, _| element.into_iter().for_each(&mut *read));
+    }
+
+    /// Returns whether a set or sorted set has this member, with this score.
+    pub fn shows_member(&self, name: &[u8], value: PayloadRef<'_>) -> bool {
+        let mut is_shown = false;
+        self.read_element(name, &mut |member| is_shown = member.is_member_with(value));
+        is_shown
+    }
+
+    /// Returns whether the local writes are [recorded](Self::start_recording).
+    pub fn is_recording(&self) -> bool {
+        self.is_recording
+    }
+
+    /// Marks the local writes as puts of members that the key has shown already.
+    pub fn mark_repeat(&mut self) {
+        self.is_repeat = true;
+    }
+
+    /// Returns whether the local writes are [marked](Self::mark_repeat) as invisible to readers.
+    #[inline]
+    pub fn is_repeat(&self) -> bool {
+        self.is_repeat
     }
 
     /// Returns whether the key's state has changed at all, even if its version is the same.

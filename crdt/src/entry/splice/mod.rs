@@ -18,7 +18,7 @@ use super::write_record::{self, Contributions, PUT, SHARES};
 use super::{PackedEntry, WriteRecord};
 use crate::fields::element_site::ElementSite;
 use crate::packing::{Base, Packer, Unpacker};
-use crate::{ActorId, Contents, Kind, Stamp};
+use crate::{ActorId, Contents, Kind, Merged, Stamp};
 
 /// A visible packed counter or collection, opened for one increment, put or merge.
 ///
@@ -102,7 +102,7 @@ impl<'a> Splice<'a> {
     }
 
     /// Appends the packed entry that results from a peer's record at `now_ms` (Unix milliseconds), and returns its
-    /// version. Such a merge changes the key, and has no conflict.
+    /// version with the result of the merge.
     ///
     /// Returns `None` and appends nothing unless the record is an [increment](Self::increment) or a [put](Self::put)
     /// that is new here, and no expiry or removal may affect it. See [`Draft::merge`](crate::Draft::merge) for
@@ -113,7 +113,7 @@ impl<'a> Splice<'a> {
         now_ms: u64,
         has_merged: &dyn Fn(Stamp) -> bool,
         out: &mut Vec<u8>,
-    ) -> Option<u64> {
+    ) -> Option<(u64, Merged)> {
         let stamp = record.newest();
         let theirs = record.open();
         let life_ms = now_ms.max(stamp.time.millis()).max(self.latest.time.millis());
@@ -126,15 +126,16 @@ impl<'a> Splice<'a> {
         }
 
         let mut from = theirs.contributions()?;
+        let counted = |version| (version, Merged { changed: true, ..Merged::default() });
         if self.kind == Kind::String {
-            return self.merge_increment(stamp, None, &mut from, out);
+            return self.merge_increment(stamp, None, &mut from, out).map(counted);
         }
         let ranges = from.count();
         let first = (ranges > 0).then(|| (from.dot(), from.number()));
         let second = (ranges > 1).then(|| (from.dot(), from.number()));
         let name = from.bytes();
         match (ranges, from.count()) {
-            (0, SHARES) => self.merge_increment(stamp, Some(name), &mut from, out),
+            (0, SHARES) => self.merge_increment(stamp, Some(name), &mut from, out).map(counted),
             (1 | 2, PUT) if !has_merged(stamp) => {
                 self.merge_put(stamp, [first, second], name, &mut from, out)
             }

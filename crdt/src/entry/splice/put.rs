@@ -4,7 +4,7 @@ use super::Splice;
 use crate::entry::write_record::{END, PUT, write_ranges};
 use crate::fields::element_site::ElementSite;
 use crate::packing::Unpacker;
-use crate::{ActorId, Dot, Kind, PayloadRef, Stamp, WriteRecord};
+use crate::{ActorId, Dot, Kind, Merged, PayloadRef, Stamp, WriteRecord};
 
 /// A range of seen dots in a record: its first dot, and the number of dots that follow.
 type Range = (Dot, u64);
@@ -43,7 +43,7 @@ impl Splice<'_> {
         name: &[u8],
         from: &mut Unpacker<'_, '_>,
         out: &mut Vec<u8>,
-    ) -> Option<u64> {
+    ) -> Option<(u64, Merged)> {
         let is_only_put = from.stamp() == stamp;
         let value = PayloadRef::unpack(self.kind, from);
         if !is_only_put || from.rest != [END] {
@@ -53,7 +53,8 @@ impl Splice<'_> {
         let first = Dot { actor: stamp.actor, seq: put.site.last_seen().checked_add(1)? };
         let added = Some((first, stamp.seq.checked_sub(first.seq)?));
         let replaced = put.replaced().map(|dot| (dot, 0));
-        (ranges == [added, replaced] || ranges == [replaced, added]).then(|| put.pack(stamp, out))
+        let merged = Merged { changed: true, is_repeat: put.is_repeat(), ..Merged::default() };
+        (ranges == [added, replaced] || ranges == [replaced, added]).then(|| (put.pack(stamp, out), merged))
     }
 }
 
@@ -118,6 +119,15 @@ impl<'a> SplicedPut<'a> {
     #[inline]
     pub(super) fn continues_run(&self) -> bool {
         self.key.has_held_since(self.site.last_seen())
+    }
+
+    #[inline]
+    fn is_repeat(&self) -> bool {
+        match (self.old, self.value) {
+            (Some((_, PayloadRef::Score(old))), PayloadRef::Score(new)) => old.to_bits() == new.to_bits(),
+            (Some(_), PayloadRef::Member) => true,
+            _ => false,
+        }
     }
 
     #[inline]

@@ -33,7 +33,7 @@ impl Listing {
         let mut listing = Self {
             version,
             epoch: entry.stamp,
-            latest: entry.last_contribution(),
+            latest: entry.last_lasting_write(),
             expiry: register.and_then(|register| register.stamps().last()).unwrap_or(entry.stamp),
             rival_expiries: Observed::default(),
             kind: entry.contents().map(Contents::kind),

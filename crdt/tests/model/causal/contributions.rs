@@ -31,7 +31,7 @@ impl World {
             }
             Some(_) => {
                 let (known, policy) = (self.header(&ids), ExpiryPolicy::LastWriter);
-                let what = What::Expiry { at_ms: None, kind: before.kind, is_on_value: false, policy, known };
+                let what = What::Expiry { at_ms: None, kind: before.kind, policy, known };
                 ids.insert(self.record(Op {
                     epoch: before.epoch,
                     stamp: just_after(before.last_expiry),

@@ -49,10 +49,6 @@ impl World {
                 own.epoch < both.epoch && own.elements.values().flat_map(Element::ops).any(is_kept);
             self.count("contributions that outlived their epoch", survives);
             self.count(
-                "expiries that outlived their epoch",
-                own.epoch < both.epoch && own.expiry_stamp == both.expiry_stamp,
-            );
-            self.count(
                 "values replaced by contributions",
                 own.is_value && both.epoch == just_after(own.epoch),
             );

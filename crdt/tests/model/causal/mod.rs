@@ -268,7 +268,7 @@ impl World {
             return;
         }
         let known = self.header(&state.ids);
-        let what = What::Expiry { at_ms, kind: now.kind, is_on_value: now.is_value, policy, known };
+        let what = What::Expiry { at_ms, kind: now.kind, policy, known };
         let id = self.record(Op { epoch: now.epoch, stamp, what });
         state.ids.insert(id);
         self.store(at, state);

@@ -71,7 +71,7 @@ pub(crate) enum What {
     Write { body: Option<Bytes>, at_ms: Option<u64> },
     /// Changes the key's expiry. `kind` is the type of its contributions at that time, and `known` are the
     /// expiry changes that this one replaces.
-    Expiry { at_ms: Option<u64>, kind: Option<Kind>, is_on_value: bool, policy: ExpiryPolicy, known: Ids },
+    Expiry { at_ms: Option<u64>, kind: Option<Kind>, policy: ExpiryPolicy, known: Ids },
     /// The expiry set by the write `by` was applied.
     Expired { by: Stamp },
     /// Makes a contribution of type `kind`.
@@ -118,12 +118,10 @@ impl Op {
         }
     }
 
-    /// Returns the type that a client wrote, if the operation can outlive its epoch. That is so for contributions,
-    /// and for expiries that were not set on a value.
+    /// Returns the type that a client wrote, if the operation can outlive its epoch.
     fn lasting_kind(&self) -> Option<Kind> {
         match self.what {
             What::Contribution { kind, .. } if self.stamp > self.epoch => Some(kind),
-            What::Expiry { kind, is_on_value: false, .. } => kind,
             _ => None,
         }
     }
@@ -145,7 +143,7 @@ pub(crate) fn just_after(stamp: Stamp) -> Stamp {
 
 /// Returns the epoch after receiving these operations. The latest replacement of the key ends everything that
 /// started before it. So does the latest write of a type that was not written last. A value also ends if a
-/// collection was written after it, or the expiry of a counter without that value.
+/// collection was written after it.
 fn epoch_of(log: &[Op], ids: &Ids) -> Stamp {
     let ops = || ids.iter().map(|id| &log[id]);
     let replaced = ops().map(|op| op.epoch).max().unwrap_or(Stamp::ZERO);
@@ -156,8 +154,7 @@ fn epoch_of(log: &[Op], ids: &Ids) -> Stamp {
     }
     let is_value =
         ops().any(|op| op.stamp == replaced && matches!(op.what, What::Write { body: Some(_), .. }));
-    let ends_value = |op: &Op| kind != Some(Kind::String) || matches!(op.what, What::Expiry { .. });
-    if is_value && later().any(ends_value) { just_after(replaced) } else { replaced }
+    if is_value && kind.is_some_and(|kind| kind != Kind::String) { just_after(replaced) } else { replaced }
 }
 
 /// The expected state of a key.
@@ -259,11 +256,10 @@ pub(crate) fn seen<'a>(log: &'a [Op], ids: &Ids) -> Seen {
         (at_ms, expiry_stamp) = (*end, *stamp);
     }
     let expired = all().any(|(_, op)| matches!(&op.what, What::Expired { by } if *by == expiry_stamp));
-    let kind_of = |op: &Op| match op.what {
-        What::Expiry { kind, .. } => kind,
-        _ => op.lasting_kind(),
-    };
-    let kind = ops().find_map(|(_, op)| kind_of(op));
+    let of_expiry = |op: &Op| if let What::Expiry { kind, .. } = op.what { kind } else { None };
+    let kind = ops()
+        .find_map(|(_, op)| op.lasting_kind())
+        .or_else(|| ops().filter_map(|(_, op)| of_expiry(op)).max());
     let change_of = |(id, op): (usize, &'a Op)| Some((id, op.stamp, op.change()?));
     let changes = || ops().filter_map(change_of);
     let mut killed = Ids::default();

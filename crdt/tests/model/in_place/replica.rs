@@ -269,7 +269,12 @@ impl Replica {
     pub(super) fn merge_copy(&mut self, record: WriteRecord<'_>, now_ms: u64) -> Option<(Stored, Merged)> {
         let (until_ms, entry, mut merged) = (self.merged_until_ms, record.to_entry(), None);
         let has_merged = |stamp: Stamp| stamp.time.millis() < until_ms;
-        let shortcut = self.shortcut(&mut |key, packed| key.merge(&record, now_ms, &has_merged, packed));
+        let mut by_shortcut = None;
+        let shortcut = self.shortcut(&mut |key, packed| {
+            let (version, merged) = key.merge(&record, now_ms, &has_merged, packed)?;
+            by_shortcut = Some(merged);
+            Some(version)
+        });
         let stored = self.rewrite(&record, |draft, record| {
             merged = draft.merge(record, (now_ms, UNBROKEN_SINCE), &has_merged);
             merged.as_ref().map(drop)
@@ -286,7 +291,7 @@ impl Replica {
         assert_eq!(merged.as_ref(), Some(&expected));
         self.assert_holds(&stored, &after);
         let Some((spliced, version)) = shortcut else { return Some((stored, expected)) };
-        assert_eq!(expected, Merged { changed: true, ..Merged::default() });
+        assert_eq!(by_shortcut.as_ref(), Some(&expected));
         self.assert_holds_version(&spliced, version, &after);
         self.shortcuts[1] += 1;
         Some((spliced, expected))

@@ -79,13 +79,57 @@ fn renewal_keeps_a_field_that_an_isolated_replica_let_expire() {
 }
 
 #[test]
-fn expiry_of_a_deleted_key_does_not_apply_to_a_later_write_of_an_isolated_replica() {
-    for write in [Increment, PUT] {
-        let mut world = partitioned_after(&[write, EXPIRE_LATE]);
+fn only_increments_that_outlive_a_delete_keep_the_expiry_that_their_writer_saw() {
+    let field = IncrementField(Kind::Map);
+    let writes =
+        [(Increment, Increment, true), (Set(None), Increment, true), (field, field, true), (PUT, PUT, false)];
+    for ((first, later, expires), is_removed) in writes.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let mut world = partitioned_after(&[first, EXPIRE_LATE]);
         execute(&mut world, 0, &[Delete]);
-        remove_records(&mut world, &[0, 1]);
-        execute(&mut world, AWAY, &[write]);
+        if is_removed {
+            remove_records(&mut world, &[0, 1]);
+        }
+        execute(&mut world, AWAY, &[later]);
+        assert_ends_with(world, &[3], expires);
+    }
+}
+
+#[test]
+fn change_of_the_expiry_applies_to_an_earlier_write_that_it_has_not_seen() {
+    for (old, new) in [Set(None), Increment, PUT]
+        .into_iter()
+        .flat_map(|old| [Set(None), Increment, PUT, Put(Kind::SortedSet, None)].map(|new| (old, new)))
+    {
+        let mut world = partitioned_after(&[old]);
+        execute(&mut world, 0, &[Delete, new]);
+        execute(&mut world, AWAY, &[EXPIRE_LATE]);
+        assert_ends_with(world, &[2], true);
+
+        let mut world = partitioned_after(&[old, EXPIRE_LATE]);
+        execute(&mut world, 0, &[Delete, new, EXPIRE_LATE]);
+        execute(&mut world, AWAY, &[Command::Expire(None, ExpiryPolicy::LastWriter)]);
         assert_ends_with(world, &[3], false);
+    }
+}
+
+#[test]
+fn change_of_an_older_expiry_does_not_revive_a_value() {
+    for old in [Set(None), Increment, PUT] {
+        let mut world = partitioned_after(&[old]);
+        execute(&mut world, 0, &[Set(Some(5))]);
+        execute(&mut world, AWAY, &[EXPIRE_LATE]);
+        world.wait(10);
+        assert_ends_with(world, &[], false);
+    }
+}
+
+#[test]
+fn expiry_under_another_policy_does_not_reach_a_later_value() {
+    for old in [Set(None), Increment, PUT] {
+        let mut world = partitioned_after(&[old]);
+        execute(&mut world, 0, &[Set(None)]);
+        execute(&mut world, AWAY, &[Command::Expire(Some(1_000), ExpiryPolicy::Longest)]);
+        assert_ends_with(world, &[1], false);
     }
 }
 

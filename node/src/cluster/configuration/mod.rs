@@ -50,7 +50,7 @@ use tokio::time::Instant;
 use crate::base::lite::is_lite;
 use crate::base::timeouts::SILENCE_LIMIT;
 use crate::cluster::agreement::{Acceptor, Learned, Proposal, ProposalProgress, Reply, Request};
-use crate::cluster::placement::{Configuration, Owners, Replicas, Share};
+use crate::cluster::placement::{Configuration, Lineage, Owners, Replicas, Share};
 use crate::cluster::slot_set::SlotSet;
 use admission::StoppedNames;
 pub use blocker::{BlockReason, Blocker, MembershipStatus, SuspensionStatus};
@@ -60,7 +60,6 @@ pub(crate) use cluster_state::ClusterState;
 pub use coverage::Coverage;
 use ended::{End, Ended};
 pub(crate) use founding::{Candidacy, Founding, SeedRole};
-pub(crate) use full_replication::FullReplicationObstacle;
 use group::GroupState;
 pub(crate) use group::{Declared, GroupView, LockSettings, TooFewMembers};
 pub use history::ConfigurationChange;
@@ -160,6 +159,10 @@ pub(crate) struct ClusterConfig {
     stopped: StoppedNames,
     /// Whether each member asks for `replicas = all`, as far as this node has enquired.
     ask_for_all: BTreeMap<u64, bool>,
+    /// The cluster that has run a [spanning command](full_replication).
+    spanned: Option<Lineage>,
+    /// Whether a connected node is too old to accept a higher number of replicas.
+    pub(crate) has_old_peers: bool,
     /// The `accept_loss_after` that each incarnation has announced.
     announced: BTreeMap<u64, Option<Duration>>,
     /// The configuration that this node wants to propose, and since when.
@@ -233,6 +236,8 @@ impl ClusterConfig {
             admission_due: BTreeMap::new(),
             stopped: StoppedNames::new(),
             ask_for_all: BTreeMap::new(),
+            spanned: None,
+            has_old_peers: false,
             wished: None,
             attempt: None,
             failures: 0,

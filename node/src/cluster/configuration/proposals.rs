@@ -94,12 +94,19 @@ impl ClusterConfig {
         }
         let changes = self.due_changes(now, now_ms);
         if self.is_suspension_over() {
-            return changed(base, &changes).map(Configuration::without_suspension);
+            return self.changed(base, &changes).map(Configuration::without_suspension);
         }
         if let Some(loss) = self.loss(base, now) {
             return Some(loss);
         }
-        if changes.is_empty() { self.full_replication(base) } else { changed(base, &changes) }
+        if changes.is_empty() { self.full_replication(base) } else { self.changed(base, &changes) }
+    }
+
+    fn changed(&self, base: &Configuration, changes: &[Change]) -> Option<Configuration> {
+        let others =
+            base.members().iter().filter(|member| changes.iter().all(|change| change.node != member.node));
+        let members = others.chain(changes.iter().flat_map(|change| &change.to)).cloned().collect();
+        Some(self.keeping_all_keys(base.followed_by(members).ok()?))
     }
 
     /// Returns the changes that are due, the most urgent first.
@@ -276,12 +283,6 @@ impl ClusterConfig {
         let connected = self.peers.values().filter(|peer| peer.connected);
         connected.map(|peer: &Peer| peer.share.incarnation).chain([self.me.incarnation]).collect()
     }
-}
-
-fn changed(base: &Configuration, changes: &[Change]) -> Option<Configuration> {
-    let others =
-        base.members().iter().filter(|member| changes.iter().all(|change| change.node != member.node));
-    base.followed_by(others.chain(changes.iter().flat_map(|change| &change.to)).cloned().collect()).ok()
 }
 
 /// Returns the nodes whose change is due, or none if another change becomes due within `GATHERING` of the

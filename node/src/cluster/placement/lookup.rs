@@ -47,8 +47,8 @@ enum Rows {
 }
 
 impl Rows {
-    fn new(configuration: &Configuration, members: &[Share]) -> Self {
-        let per_slot = configuration.replicas().among(members.len());
+    fn new(replicas: Replicas, members: &[Share]) -> Self {
+        let per_slot = replicas.among(members.len());
         if per_slot == members.len() {
             // Member indices fit in a byte: see `MEMBERS_LIMIT`.
             Self::Alike((0..members.len()).map(|member| member as u8).collect())
@@ -71,8 +71,8 @@ impl Owners {
     pub(crate) fn of(configuration: &Configuration) -> Self {
         let former = configuration.former().map_or_default(|former| &former.members[..]);
         Self {
-            now: Rows::new(configuration, configuration.members()),
-            before: Rows::new(configuration, former),
+            now: Rows::new(configuration.replicas(), configuration.members()),
+            before: Rows::new(configuration.former_replicas(), former),
             configuration: configuration.clone(),
             kinds: OnceLock::new(),
             ranges: OnceLock::new(),

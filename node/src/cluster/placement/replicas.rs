@@ -34,6 +34,12 @@ impl Replicas {
             Self::Count(count) => usize::from(count.get()).min(members),
         }
     }
+
+    /// Returns this number, or else the lowest one with which each of `members` members owns every slot.
+    pub(crate) fn at_least(self, members: usize) -> Self {
+        let count = u16::try_from(members).ok().and_then(NonZeroU16::new);
+        count.filter(|_| self.among(members) < members).map_or(self, Self::Count)
+    }
 }
 
 impl std::fmt::Display for Replicas {

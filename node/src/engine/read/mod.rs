@@ -4,6 +4,7 @@ pub(super) mod keyspace;
 pub(super) mod versioned;
 
 use bytes::Bytes;
+use rumour_crdt::Kind;
 use rumour_crdt::Tags;
 
 use super::{Engine, Ttl, Version, View};
@@ -64,7 +65,11 @@ impl Engine {
     /// See [`CacheError`].
     pub fn version(&self, key: &[u8]) -> Result<Version, CacheError> {
         // Use the write path, so that expired data is dropped first.
-        let (state, visible) = self.change(key, |key, _| (key.state_version(), key.kind().is_some()))?;
+        let (mut state, kind) = self.change(key, |key, _| (key.state_version(), key.kind()))?;
+        if matches!(kind, Some(Kind::Set | Kind::SortedSet)) {
+            state = state.map(|stored| self.inner.store.shown_version(key, stored));
+        }
+        let visible = kind.is_some();
         // A node that does not own the key does not see its values come and go.
         if visible || !self.inner.store.slots.serves(key) {
             return Ok(Version { state, visible });

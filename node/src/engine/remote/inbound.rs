@@ -4,7 +4,7 @@ use rumour_crdt::Entry;
 
 use crate::base::consistency::Consistency;
 use crate::base::route::Route;
-use crate::engine::{Access, Engine};
+use crate::engine::{Access, Engine, Ttl};
 use crate::protocols::forwarding::InboundBarrier;
 
 /// The part of a key's state on which the effect of a write depends.
@@ -14,6 +14,8 @@ pub(crate) enum Dependency {
     Nothing,
     /// The write changes the key's expiry, which has no effect on an absent key.
     Key,
+    /// The write removes the key's expiry, which has no effect on a key without one.
+    Expiry,
     /// The write removes elements, which has no effect on absent ones.
     Elements,
     /// The write changes the expiries of hash fields, which has no effect on absent ones.
@@ -39,7 +41,7 @@ impl Engine {
         key: &[u8],
         dependency: Dependency,
         is_routed: bool,
-        is_absent: impl FnOnce() -> bool,
+        is_absent: impl Fn() -> bool,
     ) -> Option<InboundBarrier> {
         // A write above level `One` reads from the owners anyway, and the primary of all commands has seen all writes.
         if dependency == Dependency::Nothing
@@ -51,11 +53,19 @@ impl Engine {
         }
         let includes_far = match dependency {
             Dependency::Key => is_absent().then_some(true)?,
+            Dependency::Expiry if is_absent() => true,
+            Dependency::Expiry => (!matches!(self.expiry(key), Ttl::At(_))).then_some(false)?,
             Dependency::Fields => is_absent(),
             Dependency::Nothing | Dependency::Elements => false,
             Dependency::Value => true,
         };
         Some(InboundBarrier { includes_far, is_for_all: !self.serves_key(key) })
+    }
+
+    /// Returns the barrier after which a merging write is tried again if the key's value has made it fail. It may have
+    /// overtaken the write that replaces this value.
+    pub(crate) fn barrier_after_failure(&self, key: &[u8]) -> Option<InboundBarrier> {
+        self.inbound_barrier(key, Dependency::Elements, false, || false)
     }
 
     /// Returns whether a key has a value and, if it is a hash, all of these fields.

@@ -3,13 +3,14 @@
 
 use bytes::Bytes;
 use rumour_transport::Peer;
+use tokio::time::Instant;
 
 use crate::base::consistency::Tally;
 use crate::base::execution_lock::{ExecutionGuard, ExecutionLock};
 use crate::cluster::slot::slot_of;
 use crate::engine::{Access, Engine};
 use crate::protocols::routing::{
-    Hold, Job, JobId, JobResult, LaneGuard, Mandate, Primary, Receipt, TermGuard,
+    CLAIM_PATIENCE, Hold, Job, JobId, JobResult, LaneGuard, Mandate, Primary, Receipt, TermGuard,
 };
 use crate::replica::error::CacheError;
 
@@ -86,9 +87,28 @@ impl Engine {
         replies
     }
 
-    /// Returns `false` if this node refuses all writes. It then resigns, so a sender should wait for the next primary.
-    pub(crate) fn may_lead(&self) -> bool {
-        self.check_accepts_writes().is_ok()
+    /// Executes another node's job for `slot`. `attempt` returns `None` to give the job back to its sender, and
+    /// `Ok(None)` if this node is not the primary.
+    pub(crate) async fn execute_job<R, F: Future<Output = Option<Result<Option<R>, CacheError>>>>(
+        &self,
+        slot: u16,
+        attempt: impl Fn() -> F,
+        encode: impl FnOnce(Result<R, CacheError>) -> Bytes,
+    ) -> JobResult {
+        let deadline = Instant::now() + CLAIM_PATIENCE;
+        // A node that refuses all writes resigns, so the sender should wait for the next primary.
+        while self.check_accepts_writes().is_ok() {
+            let Some(outcome) = attempt().await else { break };
+            if let Some(result) = outcome.transpose() {
+                // The sender then asks for the receipt.
+                let is_void = matches!(result, Err(CacheError::PrimaryLost));
+                return JobResult { executed: 1, replies: encode(result), is_void, ..JobResult::default() };
+            }
+            if !self.routing().hold_job(slot, deadline).await {
+                break;
+            }
+        }
+        JobResult::default()
     }
 
     /// Returns `None` unless this node is the key's primary. A node that needs no primary has no term.

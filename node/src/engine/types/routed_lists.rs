@@ -17,7 +17,7 @@ use crate::base::worker;
 use crate::cluster::slot::slot_of;
 use crate::engine::{Access, Dependency, End, Engine, Levels, PinGuard};
 use crate::protocols::forwarding::InboundBarrier;
-use crate::protocols::routing::{CLAIM_PATIENCE, HOLD_LIMIT, Job, JobId, JobKind, JobResult};
+use crate::protocols::routing::{HOLD_LIMIT, Job, JobId, JobKind, JobResult};
 use crate::replica::clock::RoutedWrites;
 use crate::replica::error::{CacheError, Failure};
 use crate::replica::waiters::{HOLD_STEP, Ticket, Visit, Visitor};
@@ -131,24 +131,17 @@ impl Engine {
             return JobResult::default();
         };
         let engine = self.at(Levels { read: job.read, write: job.write });
-        let deadline = Instant::now() + CLAIM_PATIENCE;
         operation.waiter = job.extension.waiter;
         operation.is_return = job.extension.is_return;
         engine.await_earlier_writes(&operation).await;
-        while self.may_lead() {
-            let Some(visit) = self.visit_keys(&operation).await else { break };
-            if let Some(result) = engine.execute_as_primary(&operation, job.extension.id, visit).await {
-                // The sender then asks for the receipt.
-                let is_void = matches!(result, Err(CacheError::PrimaryLost));
-                let replies = codec::encode_large(&result.map_err(|error| Failure::of_list(&error)))
-                    .unwrap_or_default();
-                return JobResult { executed: 1, replies, is_void, ..JobResult::default() };
-            }
-            if !self.routing().hold_job(slot_of(&operation.key), deadline).await {
-                break;
-            }
-        }
-        JobResult::default()
+        let attempt = || async {
+            let visit = self.visit_keys(&operation).await?;
+            Some(engine.execute_as_primary(&operation, job.extension.id, visit).await.transpose())
+        };
+        let encode = |result: ListResult| {
+            codec::encode_large(&result.map_err(|error| Failure::of_list(&error))).unwrap_or_default()
+        };
+        self.execute_job(slot_of(&operation.key), attempt, encode).await
     }
 
     /// Moves an element between two lists, unless `approve` refuses it. Returns the element, even if it was refused.

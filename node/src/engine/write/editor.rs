@@ -112,6 +112,32 @@ impl Editor<'_, '_> {
         Ok(is_new)
     }
 
+    /// If the set or sorted set has all these members with these scores, puts them again and returns `true`. The puts
+    /// win over a removal that this node has yet to receive, and no client is notified. The edit must end then.
+    pub(crate) fn put_again<'n>(
+        &mut self,
+        members: impl Iterator<Item = (&'n [u8], PayloadRef<'n>)> + Clone,
+    ) -> Result<bool, CacheError> {
+        let is_shown =
+            |(name, value)| self.element(name, |member| member.is_member_with(value)) == Some(true);
+        if !members.clone().all(is_shown) {
+            return Ok(false);
+        }
+        let has_peers = match self {
+            Self::Draft { draft, .. } => {
+                draft.mark_repeat();
+                draft.is_recording()
+            }
+            Self::Writer { writer, .. } => writer.begin_repeat(),
+        };
+        if has_peers {
+            for (name, value) in members {
+                self.put(name, value)?;
+            }
+        }
+        Ok(true)
+    }
+
     /// Like [`put`](Self::put) for a field of a map, without copying a long value.
     pub(crate) fn put_shared(&mut self, name: &[u8], value: &Bytes) -> Result<bool, CacheError> {
         let Self::Writer { writer, .. } = self else { return self.put(name, PayloadRef::Bytes(value)) };

@@ -14,10 +14,12 @@ use crate::replica::store::Changing;
 pub(in crate::engine) enum WriteEffect<'a> {
     /// The change is not encoded yet. `None` means that nothing has changed.
     Change(Option<OutboundChange>),
-    /// Like `OutboundChange`, but it matters only to the other owners.
+    /// Like `Change`, but it matters only to the other owners.
     Silent(Option<OutboundChange>),
     /// The key was changed in place.
     Record { slot: u16, record: WriteRecord<'a> },
+    /// Like `Record`, but it matters only to the other owners.
+    SilentRecord { slot: u16, record: WriteRecord<'a> },
     /// The key is foreign, and only the owners' logs will have its value.
     Unstored { slot: u16, record: WriteRecord<'a>, routing: u64 },
 }
@@ -48,6 +50,7 @@ impl Engine {
                 notify();
                 self.replicate_record(key, slot, record);
             }
+            WriteEffect::SilentRecord { slot, record } => self.replicate_record(key, slot, record),
             WriteEffect::Unstored { slot, record, routing } => {
                 // A client that is notified can find the value only in the logs.
                 self.inner.log_unstored(key, slot, record, routing);

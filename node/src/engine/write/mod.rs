@@ -96,7 +96,7 @@ impl Engine {
         let rules = self.inner.namespaces.now().key_rules(key);
         let changing = self.inner.store.changing(key);
         let has_peers = self.inner.fanout.has_peers();
-        let (change, stays_absent, lacks) = self.inner.store.modify(key, now_ms, |state, lacks| {
+        let (change, stays_absent, lacks, repeated) = self.inner.store.modify(key, now_ms, |state, lacks| {
             let mut writer = Writer::new(key, state, &self.inner, rules, now_ms, lacks);
             if !has_peers {
                 writer.omit_delta();
@@ -105,13 +105,18 @@ impl Engine {
             self.looked(key, || had_value);
             modify(&mut writer, lacks);
             let stays_absent = !had_value && writer.kind().is_none();
-            (writer.finish(), stays_absent, lacks)
+            let old_version = writer.repeated;
+            let change = writer.finish();
+            (change, stays_absent, lacks, old_version.and_then(|old| Some((old, state.as_ref()?.version()))))
         });
+        if let Some((before, after)) = repeated {
+            self.inner.store.note_repeat(key, before, after);
+        }
         if stays_absent && change.is_some() {
             self.note_absent_delete();
         }
         // The delete of an absent key matters only to the other owners, unless loads or derived values depend on it.
-        let is_silent = stays_absent && !lacks && !rules.loads && !rules.cascades;
+        let is_silent = stays_absent && !lacks && !rules.loads && !rules.cascades || repeated.is_some();
         let written = if is_silent { WriteEffect::Silent(change) } else { WriteEffect::Change(change) };
         self.finish_write(key, written, changing);
     }

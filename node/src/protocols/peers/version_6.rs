@@ -28,6 +28,11 @@ pub(crate) fn capacity_for(peer: &Peer, capacity: Capacity) -> Capacity {
 }
 
 impl Peers {
+    /// Returns whether a connected node speaks only version 6.
+    pub(crate) fn has_version_6(&self) -> bool {
+        self.met().iter().any(|peer| peer.protocol_version() == VERSION_6)
+    }
+
     /// Like [`unmark_for`], for the reply to a request.
     pub(crate) fn unmark_reply<'a>(&self, to: &PeerInfo, entries: impl IntoIterator<Item = &'a mut Entry>) {
         let marked = entries.into_iter().filter(|entry| entry.is_conditional());

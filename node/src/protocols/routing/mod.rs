@@ -49,6 +49,8 @@ pub(crate) use receipts::{JobId, LaneGuard, PassReceipts, RECEIPT_BYTES_LIMIT, R
 pub(crate) use reign::{
     EnterReign, Reign, ReignDigests, ReignEntries, ReignQuery, ReignScoped, ReignVersions, Seal,
 };
+#[cfg(feature = "redis")]
+pub(crate) use report::SeparatePrimaries;
 
 /// A guard for commands that execute under one choice of primaries. A handover waits until it is dropped.
 #[derive(Debug)]

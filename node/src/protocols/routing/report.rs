@@ -19,6 +19,16 @@ pub(super) struct Counts {
     spanning_last: Mutex<Option<Instant>>,
 }
 
+/// Why no node can use several slots in one step.
+#[cfg(feature = "redis")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SeparatePrimaries {
+    /// The members own different slots.
+    ForGood,
+    /// One node will be the primary of all keys, but has yet to receive some slots.
+    WhileSlotsMove,
+}
+
 impl RoutingService {
     /// Counts the outcome of a job that this node routed for one of its clients.
     pub(crate) fn count_routed(&self, outcome: &Outcome) {
@@ -37,6 +47,28 @@ impl RoutingService {
             self.counts.spanning.add(1);
             *self.counts.spanning_last.lock() = Some(Instant::now());
         }
+    }
+
+    /// Checks that this node, as the primary of one of these slots, may use them all in one step.
+    #[cfg(feature = "redis")]
+    pub(crate) fn check_one_primary(
+        &self,
+        mut slots: impl Iterator<Item = u16>,
+    ) -> Result<(), SeparatePrimaries> {
+        let state = self.state.read();
+        if state.primaries.has_one_primary() {
+            // A node that leads nothing executes the request because no member is able to.
+            let leads = state.primaries.leads();
+            let is_moving = !leads.is_empty() && slots.any(|slot| !leads.contains(slot));
+            return if is_moving { Err(SeparatePrimaries::WhileSlotsMove) } else { Ok(()) };
+        }
+        drop(state);
+        // An upgrade may add a node for a while, and the cluster cannot raise its replicas until the upgrade is over.
+        if self.peers.has_version_6() {
+            return Ok(());
+        }
+        let will_move = self.peers.replica.cluster.lock().needs_all_keys();
+        Err(if will_move { SeparatePrimaries::WhileSlotsMove } else { SeparatePrimaries::ForGood })
     }
 
     /// Returns the status, or `None` if no node has routed a command yet.

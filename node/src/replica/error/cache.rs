@@ -280,6 +280,19 @@ pub enum CacheError {
 }
 
 impl CacheError {
+    /// Returns whether the key's value has caused this error, so that a later copy of the key may not.
+    pub(crate) fn is_about_value(&self) -> bool {
+        matches!(
+            self,
+            Self::WrongType { .. }
+                | Self::WrongValueType { .. }
+                | Self::NotAnInteger
+                | Self::NotANumber
+                | Self::Overflow
+                | Self::NotFinite
+        )
+    }
+
     /// Returns the error for a key that does not hold the `wanted` type.
     pub(crate) fn wrong_type(wanted: ValueType) -> Self {
         if ValueType::from(wanted.kind()) == wanted {

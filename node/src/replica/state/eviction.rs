@@ -7,6 +7,7 @@ use rumour_crdt::Hlc;
 use tokio::time::timeout;
 
 use super::{ChangeCause, Replica};
+use crate::replica::source::journal;
 use crate::replica::store::Hooks;
 
 /// A peer's write waits for compaction only until it is this old, so that quorums do not time out.
@@ -16,7 +17,7 @@ impl Replica {
     /// Installs this engine's callbacks in the store.
     pub(crate) fn install_store_callbacks(self: &Arc<Self>) {
         let [in_transit, clock, evicted, ended] = [(); 4].map(|()| Arc::downgrade(self));
-        let limits = Arc::clone(&self.namespaces);
+        let [limits, rules] = [(); 2].map(|()| Arc::clone(&self.namespaces));
         self.store.set_hooks(Hooks {
             is_in_transit: Box::new(move |key, newest| {
                 in_transit
@@ -24,6 +25,10 @@ impl Replica {
                     .is_some_and(|replica| replica.foreign_copies().is_in_transit(key, newest))
             }),
             has_share: Box::new(move |key| limits.now().has_had_limit(key)),
+            // In the journal, an expiry marks one particular write as done.
+            is_automatic_expiry: Box::new(move |key, expiry| {
+                journal::subject_of(key).is_some() || rules.now().key_rules(key).is_sliding(expiry)
+            }),
             clock: Box::new(move || clock.upgrade().map_or(Hlc::ZERO, |replica| replica.clock.latest())),
             evicted: Box::new(move |key| {
                 if let Some(replica) = evicted.upgrade() {

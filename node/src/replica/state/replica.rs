@@ -213,7 +213,7 @@ impl Replica {
         }
         // A discarded write still supersedes everything that depends on the key.
         let is_discarded = matches!(applied, Applied::Discarded) && brought != Delivery::AsHeld;
-        if is_discarded || matches!(applied, Applied::Merged(merged) if merged.changed) {
+        if is_discarded || matches!(applied, Applied::Merged(merged) if merged.changed && !merged.is_repeat) {
             self.on_change(key, ChangeCause::Peer { newest, is_silent });
         }
         match applied {

@@ -79,7 +79,7 @@ impl Located<'_> {
         shard.slot(self.slot % SLOTS_PER_SHARD).find(self.hash, self.key).is_some()
     }
 
-    fn version_in(self, shard: &Shard) -> Option<u64> {
+    pub(super) fn version_in(self, shard: &Shard) -> Option<u64> {
         let record = shard.slot(self.slot % SLOTS_PER_SHARD).find(self.hash, self.key)?;
         Some(record.version(shard.actors()))
     }
@@ -109,6 +109,12 @@ impl Delivery {
 /// Returns whether `actor` made all of an entry's writes above its epoch.
 pub(crate) fn is_written_only_by(entry: &Entry, actor: ActorId) -> bool {
     entry.writers().skip(1).all(|writer| writer == actor)
+}
+
+/// Merges entries that are kept outside the store. Only the store knows which expiries a client has chosen, so none
+/// passes to a later value here. The owners that hold both writes carry it.
+pub(super) fn receive_aside(kept: &mut Entry, incoming: &Entry, life_ms: u64) {
+    let _ = kept.receive_by(incoming, life_ms, &|_| true);
 }
 
 /// Returns the time at which to merge two entries. A write that follows an expiry starts a new life, even if this

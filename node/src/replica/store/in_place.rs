@@ -25,6 +25,9 @@ pub(crate) trait InPlaceChange {
 
     /// Returns a time that no stamp of the finished change exceeds.
     fn written_at(&self, input: &Self::Input) -> Hlc;
+
+    /// Returns whether the finished change has only put members again.
+    fn is_repeat(&self) -> bool;
 }
 
 /// The merge of a record that its writer has replicated.
@@ -32,7 +35,6 @@ struct RecordMerge<'a> {
     store: &'a Store,
     slot: usize,
     now_ms: u64,
-    /// The result, if a draft has made the merge.
     merged: Option<Merged>,
 }
 
@@ -45,7 +47,11 @@ impl<'a> InPlaceChange for RecordMerge<'a> {
             return None;
         }
         let has_merged = |write| self.store.progress.has_merged(self.slot, write);
-        held.splice(|key, out| Some((key.merge(record, self.now_ms, &has_merged, out)?, record.newest())))
+        held.splice(|key, out| {
+            let (version, merged) = key.merge(record, self.now_ms, &has_merged, out)?;
+            self.merged = Some(merged);
+            Some((version, record.newest()))
+        })
     }
 
     #[inline]
@@ -62,6 +68,11 @@ impl<'a> InPlaceChange for RecordMerge<'a> {
     #[inline]
     fn written_at(&self, record: &WriteRecord<'a>) -> Hlc {
         record.newest().time
+    }
+
+    #[inline]
+    fn is_repeat(&self) -> bool {
+        self.merged.as_ref().is_some_and(|merged| merged.is_repeat)
     }
 }
 
@@ -123,8 +134,7 @@ impl Store {
         }
         drop(shard);
         self.keep_within_limit();
-        // The shortcut has no conflicts, and always changes the key.
-        Some(merge.merged.unwrap_or_else(|| Merged { changed: true, ..Merged::default() }))
+        merge.merged
     }
 
     fn rewrite_as<C: InPlaceChange>(
@@ -139,6 +149,7 @@ impl Store {
         let target = Target { slot: slot % SLOTS_PER_SHARD, hash, key };
         let by = Authorship { writer, floor: self.floor_time() };
         prefetch_flush_bound(shard, target.slot);
+        let mut repeated = None;
         let rewritten = shard.rewrite(&self.digest_key, target, now_ms, |record, version, actors| {
             if self.invalidations.is_unswept()
                 && record.is_live()
@@ -147,12 +158,17 @@ impl Store {
                 return None;
             }
             let new_version = record.as_small(actors, by).and_then(|small| change.try_shortcut(small, input));
-            new_version.or_else(|| {
+            let new_version = new_version.or_else(|| {
                 record.rewrite(key, version, by, actors, input, &mut |draft, input| {
                     change.try_draft(draft, input)
                 })
-            })
+            })?;
+            repeated = change.is_repeat().then_some((version, new_version));
+            Some(new_version)
         });
+        if let Some((before, after)) = repeated {
+            shard.shown_versions.note_repeat(before, after);
+        }
         let is_made = rewritten.unwrap_or_else(|| {
             shard.slot_mut(&self.digest_key, target.slot).create(
                 hash,

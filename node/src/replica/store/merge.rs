@@ -39,9 +39,9 @@ fn continues(held: &Entry, delta: &Entry, life_ms: u64) -> bool {
     !has_ended(held, life_ms) && !brings_past_expiry
 }
 
-/// Returns a state's epoch and its latest contribution.
+/// Returns a state's epoch and its latest write.
 fn span(entry: &Entry) -> Range<Stamp> {
-    entry.stamp()..entry.contents().map_or(Stamp::ZERO, Contents::latest)
+    entry.stamp()..entry.newest()
 }
 
 impl Store {
@@ -62,11 +62,12 @@ impl Store {
         if let Some(contents) = incoming.contents_mut() {
             contents.set_unbroken_since(self.contributed_until());
         }
+        let old_version = incoming.is_delta().then(|| at.version_in(shard)).flatten();
         let mut slot = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
         // Apply a due local expiry before the merge, so that no older value becomes visible again.
         self.expire_if_due(&mut slot, hash, key, now_ms);
         slot.change = Some((writer, self.floor_time()));
-        slot.modify(hash, key, now_ms, |present| {
+        let applied = slot.modify(hash, key, now_ms, |present| {
             present.iter_mut().for_each(|entry| self.hide(key, entry));
             let life_ms = present.as_ref().map_or(now_ms, |held| life_ms(held, &incoming, now_ms));
             let is_base = |held: &Entry| {
@@ -116,7 +117,14 @@ impl Store {
                 }
                 Some(merged) => applied(merged),
             }
-        })
+        });
+        drop(slot);
+        if matches!(&applied, Applied::Merged(merged) if merged.is_repeat)
+            && let Some((before, after)) = old_version.zip(at.version_in(shard))
+        {
+            shard.shown_versions.note_repeat(before, after);
+        }
+        applied
     }
 
     /// Returns a peer's entry without the parts that were removed here, or `None` if it has none.
@@ -187,7 +195,9 @@ impl Store {
                 replaced.extend(side.header_dots());
             }
         }
-        let merged = entry.receive(&incoming, life_ms);
+        let is_automatic =
+            |expiry| self.memory.hooks.get().is_some_and(|hooks| (hooks.is_automatic_expiry)(key, expiry));
+        let merged = entry.receive_by(&incoming, life_ms, &is_automatic);
         self.note_replaced(key, replaced, entry);
         if let Some(observer) = &self.observer {
             observer.merged(&self.node, key, before.as_ref(), &incoming, entry);

@@ -28,6 +28,7 @@ mod recent_edits;
 mod removal;
 mod rollback;
 mod scan;
+mod shown_versions;
 mod status;
 mod tag_index;
 mod versions;

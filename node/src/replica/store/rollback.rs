@@ -5,7 +5,7 @@ use std::cell::Cell;
 use rumour_crdt::reconcile::Position;
 use rumour_crdt::{Dot, Entry, Hlc, Stamp};
 
-use super::apply::{Delivery, Located};
+use super::apply::{Delivery, Located, receive_aside};
 use super::coherence::horizon::LossCause;
 use super::layout::shard::Shard;
 use super::{SHARDS, SLOTS_PER_SHARD, Store, apply_flush};
@@ -211,7 +211,7 @@ fn restored(ours: &Entry, theirs: Option<Entry>, origins: &dyn WriteOrigins, now
     let without_routed = ours.without_removed(theirs.as_ref(), now_ms, |write| origins.is_routed(write));
     let mut kept = without_routed.unwrap_or_else(|| ours.clone());
     if let Some(theirs) = &theirs {
-        let _ = kept.receive(theirs, now_ms);
+        receive_aside(&mut kept, theirs, now_ms);
     }
     Some(kept)
 }

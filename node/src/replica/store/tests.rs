@@ -88,6 +88,10 @@ impl InPlaceChange for WithoutShortcut<'_, '_> {
     fn written_at(&self, _: &[u8]) -> Hlc {
         self.written_at
     }
+
+    fn is_repeat(&self) -> bool {
+        false
+    }
 }
 
 impl Store {

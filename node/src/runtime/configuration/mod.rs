@@ -20,7 +20,7 @@ use crate::protocols::peers::{PeerError, Rpc};
 use crate::replica::error::NodeError;
 use crate::replica::report::events::Event;
 use crate::runtime::change_detector::{ChangeDetector, LaggingPeers};
-pub(crate) use requests::AsksForAll;
+pub(crate) use requests::{AsksForAll, Spanned};
 
 const TICK: Duration = Duration::from_millis(250);
 /// Number of ticks between resending this node's cluster state to a random peer, in case an earlier message was
@@ -43,6 +43,7 @@ impl Runtime {
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut change_detector = ChangeDetector::default();
         let mut queues = LaggingPeers::default();
+        let mut informed = Vec::new();
         for ticks in 0_u64.. {
             tokio::select! {
             biased;
@@ -57,8 +58,11 @@ impl Runtime {
             let now = Instant::now();
             let now_ms = self.replica.clock.wall_ms();
             let (requests, outcome) = {
+                let has_old_peers = self.peers.has_version_6();
                 let mut rng = self.peers.rng.lock();
-                self.replica.cluster.lock().tick(&alive, now, now_ms, &mut *rng)
+                let mut cluster = self.replica.cluster.lock();
+                cluster.has_old_peers = has_old_peers;
+                cluster.tick(&alive, now, now_ms, &mut *rng)
             };
             self.handle_configuration(outcome);
             self.propose(requests);
@@ -72,12 +76,14 @@ impl Runtime {
             self.drain_if_missing();
             self.report_notices();
             self.emit_changes(&mut change_detector, &mut queues);
+            self.report_spanning(&mut informed);
             if ticks % TICKS_PER_ENQUIRY == 0 {
                 self.enquire_replicas();
             }
             if ticks % TICKS_PER_RESEND == 0 {
                 let peers = self.peers.connected_owners();
                 if let Some(peer) = peers.into_iter().choose(&mut *self.peers.rng.lock()) {
+                    informed.retain(|incarnation| *incarnation != peer.info().incarnation);
                     self.forward_maintenance(&peer);
                     self.services.libraries.offer(&peer);
                     self.send_cluster_state(peer);
@@ -235,6 +241,16 @@ impl Runtime {
                     runtime.replica.cluster.lock().note_asks_for_all(peer.info().incarnation, asks);
                 }
             });
+        }
+    }
+
+    /// Reports a spanning command to the owners that are not `informed` yet, because any member may admit a new node.
+    fn report_spanning(&self, informed: &mut Vec<u64>) {
+        let Some(cluster) = self.replica.cluster.lock().spanned() else { return };
+        let peers = self.peers.met_owners();
+        let before = std::mem::replace(informed, peers.iter().map(|peer| peer.info().incarnation).collect());
+        for peer in peers.into_iter().filter(|peer| !before.contains(&peer.info().incarnation)) {
+            self.peers.spawn(async move { _ = Spanned(cluster).send(&peer, REPLY_TIMEOUT).await });
         }
     }
 

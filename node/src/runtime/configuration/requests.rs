@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::agreement::{Reply, Request};
 use crate::cluster::configuration::{Candidacy, ClusterState, LeaseRequest};
+use crate::cluster::placement::Lineage;
 use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_6, malformed, unavailable};
 use crate::runtime::Runtime;
 
@@ -96,5 +97,22 @@ impl Rpc for AsksForAll {
 impl Serve<AsksForAll> for Runtime {
     async fn serve(self: &Arc<Self>, _: &PeerInfo, _: AsksForAll) -> Result<bool, RequestRefused> {
         Ok(self.replica.cluster.lock().asks_for_all())
+    }
+}
+
+/// Reports that a cluster has run an atomic command on keys with different hash tags.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Spanned(pub(super) Lineage);
+
+impl Rpc for Spanned {
+    const KIND: u8 = 213;
+    const SINCE: u16 = VERSION_6 + 1;
+    type Reply = ();
+}
+
+impl Serve<Spanned> for Runtime {
+    async fn serve(self: &Arc<Self>, _: &PeerInfo, Spanned(cluster): Spanned) -> Result<(), RequestRefused> {
+        self.replica.cluster.lock().note_spanned(cluster);
+        Ok(())
     }
 }

@@ -72,7 +72,7 @@ impl Server {
                         tracing::warn!(
                             %given,
                             %holds,
-                            "the cluster was founded with a different number of replicas, which overrides \
+                            "the cluster has a different number of replicas, which overrides \
                              this node's setting; it can only switch to `all`, once all members ask for that"
                         );
                     }

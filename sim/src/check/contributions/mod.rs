@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use rumour::internals::Removal;
-use rumour_crdt::{Body, Contents, Dot, Entry, Hlc, Kind, Stamp};
+use rumour_crdt::{Contents, Dot, Entry, Hlc, Kind, Stamp};
 
 use self::end::End;
 use self::parts::{Part, total, visit_parts};
@@ -41,8 +41,6 @@ pub(crate) struct ContributionHistory {
     swept: Stamp,
     /// The latest write to a counter or collection of each type.
     written_as: BTreeMap<Kind, Stamp>,
-    /// The latest expiry that was set on a counter or collection without a value.
-    expiry_without_value: Stamp,
     /// The latest time at which the key has expired on some node, in Unix milliseconds.
     expired_ms: Option<u64>,
     /// When the life of each state began, by the state's latest contribution or removal.
@@ -94,7 +92,6 @@ impl Default for ContributionHistory {
             replacements: 0,
             swept: Stamp::ZERO,
             written_as: BTreeMap::new(),
-            expiry_without_value: Stamp::ZERO,
             expired_ms: None,
             lives: BTreeMap::new(),
             was_forced: false,
@@ -290,10 +287,7 @@ impl ContributionHistory {
         }
         let Some(contents) = after.contents() else { return };
         let latest = self.written_as.entry(contents.kind()).or_insert(Stamp::ZERO);
-        *latest = after.newest().max(*latest);
-        if *after.body() == Body::Tombstone && after.expiry().stamp > epoch {
-            self.expiry_without_value = self.expiry_without_value.max(after.expiry().stamp);
-        }
+        *latest = contents.latest().max(*latest);
     }
 
     /// Records the contributions that a write has made.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use rumour_crdt::{ActorId, Dot, Entry, Kind, Stamp};
+use rumour_crdt::{ActorId, Dot, Entry, Stamp};
 
 use super::{Contribution, ContributionHistory, Effect, End, Held, Shown, Site, shown_of};
 use crate::check::state::State;
@@ -191,10 +191,7 @@ impl ContributionHistory {
     /// Whether a write that replaces the key, or one of another type, is later than the contribution's start.
     fn is_beaten(&self, one: &Contribution) -> bool {
         let mut other_types = self.written_as.iter().filter(|(kind, _)| **kind != one.kind);
-        let is_value = one.kind == Kind::String && matches!(one.effect, Effect::Value(_));
-        self.replaced > one.started
-            || other_types.any(|(_, latest)| *latest > one.started)
-            || is_value && self.expiry_without_value > one.started
+        self.replaced > one.started || other_types.any(|(_, latest)| *latest > one.started)
     }
 
     /// Returns what these contributions show together: each element's latest put plus its increments.

@@ -177,6 +177,11 @@ impl Ledger {
         })
     }
 
+    /// Returns whether a node has given up a write that replaces all of a copy.
+    pub(crate) fn has_dropped_replacement(&self, key: &[u8], copy: &Entry) -> bool {
+        self.evictions.given_up.get(key).into_iter().flatten().any(|entry| entry.stamp() > copy.newest())
+    }
+
     pub(crate) fn was_evicted_at(&self, node: &str, key: &[u8]) -> bool {
         self.evictions.of(key).iter().any(|eviction| eviction.node == node)
     }

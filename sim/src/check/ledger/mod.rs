@@ -310,7 +310,12 @@ impl Ledger {
                 detail: format!("no client wrote {} under {}", show(key), entry.newest()),
             });
         };
-        let (seen, wrote) = (Face::of(entry), Face::of(minted));
+        let (seen, mut wrote) = (Face::of(entry), Face::of(minted));
+        let value = self.minted.get(&seen.stamp.dot()).filter(|value| value.key == key);
+        if let Some(value) = value.filter(|_| wrote.stamp < seen.stamp) {
+            // A change of the expiry applies to an earlier value that its writer has not seen.
+            wrote = Face { expiry: wrote.expiry, ..Face::of(&value.entry) };
+        }
         let expired =
             *seen.body == Body::Expired && wrote.expiry.at_ms.is_some() && *wrote.body != Body::Tombstone;
         let same = seen.rank() == wrote.rank()
@@ -332,6 +337,18 @@ impl Ledger {
         history.sweep(self.flushed);
         history.is_unjudged |= is_sourced(key);
         history
+    }
+
+    /// Returns `latest` with each later change of the expiry that was made to an older value. Whether such a change
+    /// applies depends on the namespace, and on whether some owner had both before the value expired.
+    pub(crate) fn with_later_expiries(&self, key: &[u8], latest: &Entry) -> Vec<Entry> {
+        let older =
+            self.minted.values().filter(|write| write.key == key && write.entry.stamp() < latest.stamp());
+        let changed = older.map(|write| write.entry.expiry()).filter_map(|expiry| {
+            let mut changed = latest.clone();
+            changed.set_expiry(expiry.at_ms, expiry.stamp).then_some(changed)
+        });
+        changed.collect()
     }
 
     /// Returns the expected final state of every register: the highest state that a client wrote after the last

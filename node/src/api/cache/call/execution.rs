@@ -62,7 +62,8 @@ pub(super) async fn execute(
         Call::Update(Update::ExpireField(field, _)) => !engine.shows_fields(key, &[field]),
         _ => !engine.shows(key),
     };
-    if let Some(barrier) = engine.inbound_barrier(key, call.dependency(), role.is_primary(), is_absent) {
+    let barrier = engine.inbound_barrier(key, call.dependency(), role.is_primary(), is_absent);
+    if let Some(barrier) = barrier {
         engine.forwarding().pass_inbound_barrier(barrier).boxed().await;
     }
 
@@ -80,7 +81,12 @@ pub(super) async fn execute(
     let gate = if is_own_write { Some(engine.enter_here(&[key]).await) } else { None };
     let job = if let Role::Primary(job) = role { job } else { None };
     let mut may_retry = true;
+    let mut may_be_stale = writes && barrier.is_none() && !role.is_primary();
+    let mut due_barrier = None;
     let (result, mandate, pins) = loop {
+        if let Some(barrier) = due_barrier.take() {
+            engine.forwarding().pass_inbound_barrier(barrier).boxed().await;
+        }
         let engine = own.as_ref().unwrap_or(engine);
         let Some(pins) = prepare(engine, key, call, role).await.transpose() else { return Ok(None) };
         let lock = engine.borrow_execution_lock();
@@ -104,6 +110,13 @@ pub(super) async fn execute(
         // The first eviction in a slot makes its absent keys doubtful, although they needed no recall a moment ago.
         if may_retry && matches!(result, Err(CacheError::Evicted)) && pins.check(key).is_ok() {
             may_retry = false;
+            continue;
+        }
+        if result.as_ref().is_err_and(CacheError::is_about_value)
+            && std::mem::take(&mut may_be_stale)
+            && let Some(barrier) = engine.barrier_after_failure(key)
+        {
+            due_barrier = Some(barrier);
             continue;
         }
         if role.is_primary() {

@@ -3,16 +3,16 @@
 //! An empty reply means that nothing has changed, and that the sender should execute the call in another way.
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use rumour_crdt::Hlc;
 use rumour_transport::codec;
-use tokio::time::Instant;
 
 use super::execution::{Role, execute};
 use super::{Call, Query, Reply};
 use crate::api::cache::Cache;
 use crate::base::consistency::Consistency;
 use crate::engine::{Access, Engine, Forwarded};
-use crate::protocols::routing::{CLAIM_PATIENCE, Job, JobKind, JobResult};
+use crate::protocols::routing::{Job, JobKind, JobResult};
 use crate::replica::error::{CacheError, Failure};
 
 /// A longer call may not fit into a message for an owner, so its caller executes it.
@@ -111,16 +111,6 @@ pub(crate) async fn execute_routed(engine: Engine, job: Job) -> JobResult {
         return JobResult::default();
     };
     let engine = engine.at(level.into());
-    let deadline = Instant::now() + CLAIM_PATIENCE;
-    while engine.may_lead() {
-        if let Some(result) = execute(&engine, key, &call, Role::Primary(job.extension.id)).await.transpose()
-        {
-            let is_void = matches!(result, Err(CacheError::PrimaryLost));
-            return JobResult { executed: 1, replies: encode_reply(result), is_void, ..JobResult::default() };
-        }
-        if !engine.routing().hold_job(job.slot, deadline).await {
-            break;
-        }
-    }
-    JobResult::default()
+    let attempt = || execute(&engine, key, &call, Role::Primary(job.extension.id)).map(Some);
+    engine.execute_job(job.slot, attempt, encode_reply).await
 }

@@ -49,7 +49,8 @@ impl Update<'_> {
     pub(super) fn dependency(&self) -> Dependency {
         match self {
             Self::Set(SetValue { if_exists: Some(_), .. }) => Dependency::Value,
-            Self::Expire(_) => Dependency::Key,
+            Self::Expire(None) => Dependency::Expiry,
+            Self::Expire(Some(_)) => Dependency::Key,
             Self::ExpireField(..) => Dependency::Fields,
             Self::Remove(..) => Dependency::Elements,
             _ => Dependency::Nothing,
@@ -100,14 +101,11 @@ impl Update<'_> {
                 engine.write(key, |key| expire_field(key, field, at_ms))?.map(Reply::Flag)
             }
             Self::Insert(member) => engine.edit(key, Edit::one(Kind::Set, member.len()), |set| {
-                set.check_room_for([(*member, 0)].into_iter())?;
-                // Write even an existing member, so that this insert wins over a concurrent removal.
-                set.put(member, PayloadRef::Member).map(Reply::Flag)
+                put_member(set, member, PayloadRef::Member)
             })?,
             Self::PutScore(name, score) => {
                 engine.edit(key, Edit::one(Kind::SortedSet, name.len()), |set| {
-                    set.check_room_for([(*name, 0)].into_iter())?;
-                    set.put(name, PayloadRef::Score(*score)).map(Reply::Flag)
+                    put_member(set, name, PayloadRef::Score(*score))
                 })?
             }
             Self::AddToScore(name, by) => {
@@ -140,6 +138,14 @@ fn add_to_field(map: &mut Editor<'_, '_>, field: &[u8], by: i64) -> Result<Reply
     map.check_room_for([(field, 0)].into_iter())?;
     map.increment(field, Amount::Integer(by))?;
     Ok(Reply::Integer(total))
+}
+
+fn put_member(set: &mut Editor<'_, '_>, name: &[u8], value: PayloadRef<'_>) -> Result<Reply, CacheError> {
+    if set.put_again([(name, value)].into_iter())? {
+        return Ok(Reply::Flag(false));
+    }
+    set.check_room_for([(name, 0)].into_iter())?;
+    set.put(name, value).map(Reply::Flag)
 }
 
 fn add_to_score(set: &mut Editor<'_, '_>, member: &[u8], by: f64) -> Result<Reply, CacheError> {

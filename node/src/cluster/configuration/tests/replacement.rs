@@ -2,6 +2,7 @@
 
 use super::world::{REBALANCE_AFTER, SOON, TICK, World};
 use super::*;
+use crate::cluster::placement::Lineage;
 use crate::cluster::placement::testing::copies;
 
 const FIRST_MINUTE: Duration = Duration::from_secs(60);
@@ -91,8 +92,8 @@ async fn without_a_majority_a_new_name_waits_longest_and_a_restarted_one_not_at_
 }
 
 #[tokio::test(start_paused = true)]
-async fn cluster_adopts_full_replication_once_all_members_ask_and_own_every_key() {
-    for (replicas, is_adopted) in [(3, true), (2, false)] {
+async fn cluster_of_any_size_adopts_full_replication_once_all_members_ask() {
+    for replicas in [3, 2] {
         let mut world = World::replicating(3, replicas).at_rest();
         let members = Vec::from_iter((0..3).filter_map(|node| world.incarnation(node)));
         world.cluster(0).settings.replicas = Replicas::All;
@@ -100,19 +101,59 @@ async fn cluster_adopts_full_replication_once_all_members_ask_and_own_every_key(
         world.cluster(0).note_asks_for_all(members[1], true);
         world.cluster(0).note_asks_for_all(members[2], false);
         world.pass(SOON);
-        let obstacle = if is_adopted {
-            FullReplicationObstacle::Members(vec![name(2)])
-        } else {
-            FullReplicationObstacle::TooManyMembers
-        };
-        assert_eq!(world.cluster(0).full_replication_obstacle(), Some(obstacle));
+        assert_eq!(world.cluster(0).members_without_full_replication(), Some(vec![name(2)]));
+        let before = world.cluster(2).configuration().cloned().expect("it is a member");
+        assert_eq!(before.precedes(&before.fully_replicated()), replicas == 3);
+
         world.cluster(0).note_asks_for_all(members[2], true);
-        world.pass(SOON);
-        let known = world.cluster(2).configuration().cloned().expect("it is a member");
-        assert_eq!(known.replicas(), if is_adopted { Replicas::All } else { copies(replicas) });
-        assert_eq!(known.precedes(&known.fully_replicated()), is_adopted);
+        world.pass(3 * SOON);
+
+        assert_eq!(world.cluster(2).configuration().map(Configuration::replicas), Some(Replicas::All));
         assert!(world.is_settled());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn cluster_that_has_run_a_spanning_command_keeps_every_key_on_every_member() {
+    for (has_spanned, has_old_peers, replicas) in [(false, false, 3), (true, true, 3), (true, false, 5)] {
+        let mut world = World::replicating(5, 3);
+        (0..5).for_each(|node| world.stop(node));
+        (0..3).for_each(|node| world.start(node));
+        world.pass(FIRST_MINUTE + SOON);
+        for node in (0..3).filter(|_| has_spanned) {
+            world.cluster(node).note_spanning_command();
+            world.cluster(node).has_old_peers = has_old_peers;
+        }
+
+        (3..5).for_each(|node| world.start(node));
+        world.pass(REBALANCE_AFTER + 3 * SOON);
+
+        let replicas_of = |world: &mut World| world.cluster(0).configuration().map(Configuration::replicas);
+        assert_eq!((world.members(0).len(), replicas_of(&mut world)), (5, Some(copies(replicas))));
+        assert_eq!(world.cluster(0).has_raised_replicas(), replicas == 5);
+
+        // The upgrade ends.
+        (0..3).for_each(|node| world.cluster(node).has_old_peers = false);
+        world.pass(3 * SOON);
+        assert_eq!(replicas_of(&mut world), Some(copies(if has_spanned { 5 } else { 3 })));
+
+        (3..5).for_each(|node| world.stop(node));
+        world.pass(2 * REBALANCE_AFTER + 3 * SOON);
+        assert_eq!(
+            (world.members(0).len(), replicas_of(&mut world)),
+            (3, Some(copies(if has_spanned { 5 } else { 3 })))
+        );
+        assert!(!world.cluster(0).has_raised_replicas());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn spanning_command_does_not_count_in_a_larger_cluster_or_in_another_one() {
+    let mut world = World::replicating(5, 3).at_rest();
+    let own = world.cluster(0).configuration().expect("it is a member").lineage();
+    world.cluster(0).note_spanning_command();
+    world.cluster(0).note_spanned(Lineage { founder: own.founder + 1, ..own });
+    assert_eq!(world.cluster(0).spanned(), None);
 }
 
 #[tokio::test(start_paused = true)]

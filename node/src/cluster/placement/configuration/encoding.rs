@@ -1,7 +1,7 @@
 //! The serialized form of a configuration.
 //!
-//! A configuration without a suspension or a lock group is encoded as in the snapshots of 0.2.0. Otherwise the
-//! binary form has a tag that announces those parts.
+//! A configuration without a suspension, a lock group or a change of the replicas is encoded as in the snapshots of
+//! 0.2.0. Otherwise the binary form has a tag that announces those parts.
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -25,6 +25,8 @@ enum History {
     First,
     Follows(Former),
     Extended(Option<Former>, Option<Suspended>, Option<Box<GroupRecord>>),
+    /// Like `Extended`, with the former number of replicas.
+    Resized(Option<Former>, Option<Suspended>, Option<Box<GroupRecord>>, Replicas),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -35,6 +37,8 @@ struct Readable {
     members: Vec<Share>,
     former: Option<Former>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    former_replicas: Option<Replicas>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     suspended: Option<Suspended>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     group: Option<Box<GroupRecord>>,
@@ -42,14 +46,16 @@ struct Readable {
 
 impl Serialize for Configuration {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { lineage, epoch, replicas, members, former, suspended, group } = self.clone();
+        let Self { lineage, epoch, replicas, members, former, former_replicas, suspended, group } =
+            self.clone();
         if serializer.is_human_readable() {
-            return Readable { lineage, epoch, replicas, members, former, suspended, group }
+            return Readable { lineage, epoch, replicas, members, former, former_replicas, suspended, group }
                 .serialize(serializer);
         }
-        let history = match (suspended, group) {
-            (None, None) => former.map_or(History::First, History::Follows),
-            (suspended, group) => History::Extended(former, suspended, group),
+        let history = match (suspended, group, former_replicas) {
+            (None, None, None) => former.map_or(History::First, History::Follows),
+            (suspended, group, None) => History::Extended(former, suspended, group),
+            (suspended, group, Some(replicas)) => History::Resized(former, suspended, group, replicas),
         };
         Binary { lineage, epoch, replicas, members, history }.serialize(serializer)
     }
@@ -71,18 +77,21 @@ impl<'de> Deserialize<'de> for Configuration {
 
 impl From<Binary> for Readable {
     fn from(Binary { lineage, epoch, replicas, members, history }: Binary) -> Self {
-        let (former, suspended, group) = match history {
-            History::First => (None, None, None),
-            History::Follows(former) => (Some(former), None, None),
-            History::Extended(former, suspended, group) => (former, suspended, group),
+        let (former, suspended, group, former_replicas) = match history {
+            History::First => (None, None, None, None),
+            History::Follows(former) => (Some(former), None, None, None),
+            History::Extended(former, suspended, group) => (former, suspended, group, None),
+            History::Resized(former, suspended, group, replicas) => {
+                (former, suspended, group, Some(replicas))
+            }
         };
-        Self { lineage, epoch, replicas, members, former, suspended, group }
+        Self { lineage, epoch, replicas, members, former, former_replicas, suspended, group }
     }
 }
 
 impl Readable {
     fn validate(self) -> Result<Configuration, InvalidConfiguration> {
-        let Self { lineage, epoch, replicas, members, former, suspended, group } = self;
+        let Self { lineage, epoch, replicas, members, former, former_replicas, suspended, group } = self;
         let former = former.map(|former| Configuration::new(lineage, former.epoch, replicas, former.members));
         match &suspended {
             Some(Suspended { placed, .. }) if *placed > epoch => Err(InvalidConfiguration::Epoch(*placed)),
@@ -91,6 +100,7 @@ impl Readable {
             }
             _ => Ok(Configuration {
                 former: former.transpose()?.map(Configuration::into_former),
+                former_replicas,
                 suspended,
                 group,
                 ..Configuration::new(lineage, epoch, replicas, members)?
@@ -104,14 +114,14 @@ mod tests {
     use rumour_transport::codec;
 
     use super::*;
-    use crate::cluster::placement::testing::{founded, member};
+    use crate::cluster::placement::testing::{copies, founded, member, members};
     use crate::cluster::placement::{Quiet, Suspension};
     use crate::cluster::slot_set::SlotSet;
 
     type Plain = (Lineage, RingEpoch, Replicas, Vec<Share>, Option<Former>);
 
     #[test]
-    fn only_a_suspension_or_a_group_extends_the_plain_encoding() {
+    fn only_a_suspension_a_group_or_other_replicas_extend_the_plain_encoding() {
         let member = Share { zone: "z".into(), ..member(1, 1) };
         let first = founded(Replicas::All, vec![member.clone()]);
         let second = first.followed_by(vec![member.clone()]).unwrap();
@@ -120,9 +130,17 @@ mod tests {
         assert!(second.precedes(&grouped) && grouped.precedes(&ended) && !second.precedes(&ended));
         let (slots, missing) = (SlotSet::from_iter([7]), vec![member]);
         let amended = second.amended(Suspension { slots, missing, accept_loss_after: None, is_lost: false });
-        for (configuration, is_plain) in
-            [(first, true), (second, true), (amended, false), (grouped, false), (ended, true)]
-        {
+        let partial = founded(copies(1), members(1..=2));
+        let resized = partial.followed_by(members(1..=2)).unwrap().owned_by_all();
+        assert!(partial.precedes(&resized) && resized.former_replicas() == copies(1));
+        for (configuration, is_plain) in [
+            (first, true),
+            (second, true),
+            (amended, false),
+            (grouped, false),
+            (ended, true),
+            (resized, false),
+        ] {
             let bytes = codec::encode(&configuration).unwrap();
             assert_eq!(codec::decode::<Plain>(&bytes).is_ok(), is_plain);
             assert_eq!(codec::decode::<Configuration>(&bytes).unwrap(), configuration);

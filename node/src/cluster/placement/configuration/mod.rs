@@ -95,6 +95,8 @@ pub struct Configuration {
     replicas: Replicas,
     members: Vec<Share>,
     former: Option<Former>,
+    /// The number of replicas among the former members, if `replicas` would give them other slots.
+    former_replicas: Option<Replicas>,
     suspended: Option<Suspended>,
     group: Option<Box<GroupRecord>>,
 }
@@ -162,7 +164,16 @@ impl Configuration {
         if let Some(long) = members.iter().find(|member| !member.is_valid()) {
             return Err(InvalidConfiguration::ZoneTooLong(long.node.clone()));
         }
-        Ok(Self { lineage, epoch, replicas, members, former: None, suspended: None, group: None })
+        Ok(Self {
+            lineage,
+            epoch,
+            replicas,
+            members,
+            former: None,
+            former_replicas: None,
+            suspended: None,
+            group: None,
+        })
     }
 
     fn into_former(self) -> Former {
@@ -205,6 +216,7 @@ impl Configuration {
         Self {
             epoch,
             former: Some(self.clone().into_former()),
+            former_replicas: None,
             suspended: self.suspended.clone().map(|suspended| Suspended { placed: epoch, ..suspended }),
             group: None,
             ..self.clone()
@@ -214,7 +226,27 @@ impl Configuration {
     /// Returns the successor that has the same members and `replicas = all`.
     pub(crate) fn fully_replicated(&self) -> Self {
         let former = Some(self.clone().into_former());
-        Self { epoch: self.epoch.next(), replicas: Replicas::All, former, suspended: None, ..self.clone() }
+        let next =
+            Self { epoch: self.epoch.next(), former, former_replicas: None, suspended: None, ..self.clone() };
+        next.with_replicas(Replicas::All)
+    }
+
+    /// Raises the number of replicas of a new [successor](Self::followed_by), so that every member owns every slot.
+    pub(crate) fn owned_by_all(self) -> Self {
+        let replicas = self.replicas.at_least(self.members.len());
+        self.with_replicas(replicas)
+    }
+
+    /// Changes the number of replicas. The former owners stay.
+    fn with_replicas(self, replicas: Replicas) -> Self {
+        let former = self.former.as_ref().map_or(0, |former| former.members.len());
+        let former_replicas = Some(self.replicas).filter(|old| old.among(former) != replicas.among(former));
+        Self { replicas, former_replicas, ..self }
+    }
+
+    /// Returns the number of replicas among the former members.
+    pub(crate) fn former_replicas(&self) -> Replicas {
+        self.former_replicas.unwrap_or(self.replicas)
     }
 
     /// Returns whether every member owns every slot.
@@ -393,9 +425,14 @@ impl Configuration {
             _ => false,
         };
         let follows = |former: &Former| former.epoch == self.placed() && former.members == self.members;
-        let keeps_former_owners =
-            next.replicas == self.replicas || next.replicas == Replicas::All && self.is_owned_by_all();
+        let keeps_former_owners = next.former_replicas().among(self.members.len()) == self.owners_per_slot();
+        let may_change_replicas = match (self.replicas, next.replicas) {
+            (Replicas::All, _) => false,
+            (_, Replicas::All) => self.is_owned_by_all(),
+            _ => next.is_owned_by_all(),
+        };
         fits && keeps_former_owners
+            && (next.replicas == self.replicas || may_change_replicas)
             && self.lineage == next.lineage
             && next.former.as_ref().is_some_and(follows)
     }

@@ -38,6 +38,7 @@ struct LocalWrite<'a, 'w> {
     record: Option<WriteRecord<'a>>,
     outcome: Rewritten,
     written_at: Hlc,
+    is_repeat: bool,
 }
 
 impl Engine {
@@ -64,6 +65,7 @@ impl Engine {
             record: None,
             outcome: Rewritten::ByShortcut(0),
             written_at: Hlc::ZERO,
+            is_repeat: false,
         };
         let slot = replica.store.rewrite(key, value, is_blind, now_ms, &mut local);
 
@@ -71,8 +73,10 @@ impl Engine {
         if let Some(slot) = slot {
             self.looked(key, || !matches!(outcome, Rewritten::ByDraft { was_visible: false, .. }));
             let written = match (local.record, outcome) {
+                (Some(record), _) if local.is_repeat => WriteEffect::SilentRecord { slot, record },
                 (Some(record), _) => WriteEffect::Record { slot, record },
                 (None, Rewritten::ByDraft { has_changed: false, .. }) => WriteEffect::Change(None),
+                (None, _) if local.is_repeat => WriteEffect::Silent(Some(OutboundChange::Whole)),
                 (None, _) => WriteEffect::Change(Some(OutboundChange::Whole)),
             };
             self.finish_write(key, written, changing);
@@ -108,6 +112,7 @@ impl InPlaceChange for LocalWrite<'_, '_> {
         }
         let is_covered = (self.write)(draft, value);
         self.written_at = draft.newest().time;
+        self.is_repeat = draft.is_repeat();
         self.outcome = Rewritten::ByDraft { was_visible, has_changed: draft.has_changed() };
         self.record = self.out.take().and_then(|out| draft.record(out));
         is_covered
@@ -116,6 +121,11 @@ impl InPlaceChange for LocalWrite<'_, '_> {
     #[inline]
     fn written_at(&self, _: &[u8]) -> Hlc {
         self.written_at
+    }
+
+    #[inline]
+    fn is_repeat(&self) -> bool {
+        self.is_repeat
     }
 }
 

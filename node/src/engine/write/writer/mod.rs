@@ -47,6 +47,8 @@ pub struct Writer<'a> {
     deferred_dots: DeferredDots,
     /// The changed ranges of the value, or `None` if no patch can stand for the whole state.
     edits: Option<ValueEdits>,
+    /// The key's version before this change, if the change only puts members again.
+    pub(super) repeated: Option<u64>,
 }
 
 impl<'a> Writer<'a> {
@@ -84,6 +86,7 @@ impl<'a> Writer<'a> {
             delta,
             deferred_dots: DeferredDots::default(),
             edits,
+            repeated: None,
         }
     }
 
@@ -92,6 +95,12 @@ impl<'a> Writer<'a> {
     pub(in crate::engine) fn omit_delta(&mut self) {
         self.omits_delta = true;
         self.edits = None;
+    }
+
+    /// Marks this change as one that only puts members again. Returns whether any peer would receive it.
+    pub(super) fn begin_repeat(&mut self) -> bool {
+        self.repeated = self.state_version();
+        !self.omits_delta
     }
 
     /// Returns the change to send to peers, or `None` if nothing changed.
@@ -461,7 +470,7 @@ impl<'a> Writer<'a> {
         {
             // The key was already dead before it was invalidated. Raise its tombstone so that the
             // invalidation does not hide new contributions.
-            let _ = entry.merge(&Entry::tombstone(invalidated, None));
+            entry.remove_before(invalidated);
         }
         let floor = self.store.flush_watermark_for(self.key).max(invalidated);
         let mut grounded = Entry::grounded(present, kind, floor);

@@ -45,6 +45,8 @@ pub(crate) const MOVES_ELEMENT: u32 = 1 << 21;
 pub(crate) const MOVES_VALUE: u32 = 1 << 26;
 /// The command builds a value from a payload among its arguments.
 pub(crate) const DECODES_VALUE: u32 = 1 << 27;
+/// The command writes all its keys or none, if it has a condition.
+pub(crate) const ALL_OR_NOTHING: u32 = 1 << 28;
 /// Allowed while the connection receives messages in place of replies.
 pub(crate) const WHILE_SUBSCRIBED: u32 = 1 << 22;
 /// The arguments may contain data that other clients must not see.

@@ -81,7 +81,7 @@ pub(super) static COMMANDS: &[Command] = &[
     container("object", "generic", "2.2.3", "Inspects how a key is stored and used.").containing(OBJECT),
     one_key("persist", 2, WRITE | FAST, KEYSPACE)
         .doc("generic", "2.2.0", cost::CONSTANT, "Stops a key from expiring.")
-        .depends_on(|_| Dependency::Key)
+        .depends_on(|_| Dependency::Expiry)
         .run(expire::persist),
     expiring("pexpire")
         .doc("generic", "2.6.0", cost::CONSTANT, "Makes a key expire after a number of milliseconds.")

@@ -5,7 +5,7 @@ use super::cost;
 use crate::engine::Dependency;
 use crate::ports::redis::command::category::STRING;
 use crate::ports::redis::command::flag::{
-    DENYOOM, FAST, KEYS_HAVE_VALUES, MOVABLE_KEYS, NO_MULTI, READONLY, WRITE,
+    ALL_OR_NOTHING, DENYOOM, FAST, KEYS_HAVE_VALUES, MOVABLE_KEYS, NO_MULTI, READONLY, WRITE,
 };
 use crate::ports::redis::command::{Command, KeyUse, Keys, SourceUse, StrongUse};
 use crate::ports::redis::commands::expiry_options::TimeUnit;
@@ -73,7 +73,13 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(get::getdel),
     one_key("getex", -2, WRITE | FAST, STRING)
         .doc(GROUP, "6.2.0", cost::VALUE, "Reads a string and can change its expiry.")
-        .depends_on(|args| Dependency::Key.when(args.len() > 2))
+        .depends_on(|args| {
+            if has_option(args, 2, &["persist"]) {
+                Dependency::Expiry
+            } else {
+                Dependency::Key.when(args.len() > 2)
+            }
+        })
         .reads_before(|_, _| 1)
         .returns_content()
         .event(|args, _| if has_option(args, 2, &["persist"]) { "persist" } else { "expire" })
@@ -122,7 +128,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .source_use(SourceUse::SetMany)
         .event(|_, _| "set")
         .run(set::mset),
-    Command::new("msetex", -4, WRITE | DENYOOM | MOVABLE_KEYS | KEYS_HAVE_VALUES, STRING)
+    Command::new("msetex", -4, WRITE | DENYOOM | MOVABLE_KEYS | KEYS_HAVE_VALUES | ALL_OR_NOTHING, STRING)
         .doc(GROUP, "8.4.0", cost::VALUES, "Writes several strings with one expiry, or under a condition.")
         .extra_key_positions(|args| {
             set::counted_pairs(args).filter(|it| it.end <= args.len()).unwrap_or_default()
@@ -135,7 +141,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .sets_expiry(|args| set::msetex_has(args, Options::sets_expiry))
         .event(|_, _| "set")
         .run(set::msetex),
-    Command::new("msetnx", -3, WRITE | DENYOOM, STRING)
+    Command::new("msetnx", -3, WRITE | DENYOOM | ALL_OR_NOTHING, STRING)
         .doc(GROUP, "1.0.1", cost::VALUES, "Writes several strings unless one of the keys exists.")
         .keys(Keys::PAIRS)
         .tips(&[MULTI_SHARD, "response_policy:agg_min"])

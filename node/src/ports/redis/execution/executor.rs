@@ -54,7 +54,7 @@ impl Executor {
     }
 
     /// Answers one request, and returns whether it did. If `may_postpone` is set, an update that
-    /// turns out to need a recall changes nothing and gets no reply.
+    /// turns out to need a recall or the [earlier writes](Session::due_barrier) changes nothing and gets no reply.
     #[inline]
     pub(crate) fn execute(
         &mut self,
@@ -64,7 +64,7 @@ impl Executor {
         may_postpone: bool,
     ) -> bool {
         let start = output.len();
-        let mut needs_recall = false;
+        let mut must_wait = false;
         let reply = Reply::new(output, self.session.protocol);
         let error = reply.complete(|reply| match self.admit(args) {
             Ok(Some(command)) => {
@@ -72,7 +72,7 @@ impl Executor {
                 let has_steps = command.exclusive || command.has(flag::BLOCKING | flag::MOVABLE_KEYS);
                 let pinned = has_steps.then(|| self.pin_keys(command, args));
                 if matches!(pinned, Some((_, true))) && may_postpone {
-                    needs_recall = true;
+                    must_wait = true;
                     return Err(CacheError::Evicted.into());
                 }
                 // A reply that the buffers cannot hold must not be built. A write gets more room, because its client
@@ -87,8 +87,9 @@ impl Executor {
                     reply.limit_to(if only_reads() { room } else { write_room });
                 }
                 self.dispatch(command, args, reply, guard).inspect_err(|error| {
-                    needs_recall = matches!(error, CommandError::Write(CacheError::Evicted))
-                        && command.keys == Keys::ONE;
+                    must_wait = may_postpone
+                        && command.keys == Keys::ONE
+                        && self.may_succeed_later(command, args, error);
                 })?;
                 if is_cramped && reply.overflowed() {
                     if !only_reads() {
@@ -102,7 +103,7 @@ impl Executor {
             Ok(None) => Ok(()),
             Err(error) => Err(self.refuse(args, error)),
         });
-        if needs_recall && may_postpone {
+        if must_wait {
             output.truncate(start);
             return false;
         }
@@ -125,6 +126,20 @@ impl Executor {
             self.reply_error(&CommandError::NoRoomForReply.to_string(), output);
         }
         true
+    }
+
+    /// Returns whether a command on one key has failed only for lack of what other nodes have.
+    #[cold]
+    fn may_succeed_later(&mut self, command: &Command, args: Args<'_>, error: &CommandError) -> bool {
+        let session = &mut self.session;
+        if error.is_about_value()
+            && command.has(flag::WRITE)
+            && !session.is_routed
+            && session.passed_barrier.is_none()
+        {
+            session.due_barrier = session.engine.barrier_after_failure(args.at(1));
+        }
+        session.due_barrier.is_some() || matches!(error, CommandError::Write(CacheError::Evicted))
     }
 
     /// Pins the keys that an update or a transaction depends on. Returns the guard, and whether one of them must be

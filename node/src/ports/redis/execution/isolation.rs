@@ -57,6 +57,9 @@ impl Executor {
         let may_need_isolation =
             command.keys.last != 1 || command.has(flag::MOVABLE_KEYS | flag::DECODES_VALUE);
         if command.exclusive || is_monitored_write || may_need_isolation && needs_isolation(command, args) {
+            if command.exclusive {
+                self.check_atomic(command, args)?;
+            }
             return self.run_isolated(command, args, reply, guard);
         }
         if guard.is_in_series() && !command.is(Control::Multi) {

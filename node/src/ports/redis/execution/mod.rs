@@ -6,6 +6,7 @@
 
 mod admission;
 mod answerer;
+mod atomic;
 mod authorization;
 mod command_spans;
 mod connection_stats;

@@ -11,6 +11,7 @@ use super::unknown_command::unknown_in_script;
 use crate::base::database::name_of;
 use crate::base::kill_switch::KillSwitch;
 use crate::base::worker;
+use crate::cluster::slot::slot_of;
 use crate::engine::{Engine, Intent};
 use crate::ports::redis::command::{Command, Control, flag};
 use crate::ports::redis::command_table::{COMMANDS, CommandFinder};
@@ -22,6 +23,9 @@ use crate::ports::redis::scripting::{Flags, Host, Script};
 use crate::ports::redis::session::Session;
 use crate::protocols::libraries::{Callee, Function};
 use crate::protocols::scripts::ScriptOrigin;
+
+/// The number of declared keys that are compared with a key, which is faster than checking its slot.
+const DECLARED_SEARCHED: usize = 16;
 
 /// What executes the commands of a script.
 pub(super) trait Target {
@@ -245,6 +249,11 @@ impl Target for Executor {
         reply: &mut Reply<'_>,
     ) -> CommandResult {
         let engine = &self.session.engine;
+        // The primary of slot 0 executes a script that declares no key.
+        let ordinary = command.key_args(args).filter(|key| !engine.is_strong(key));
+        for key in ordinary.filter(|key| !declared.from(0).take(DECLARED_SEARCHED).any(|it| it == *key)) {
+            self.check_slots([declared.get(0).map_or(0, slot_of), slot_of(key)].into_iter())?;
+        }
         let may_lack = engine.has_evicted_keys() || !engine.serves_all();
         let mut pins = Vec::new();
         for key in may_lack.then(|| command.key_args(args)).into_iter().flatten() {
@@ -261,8 +270,7 @@ impl Target for Executor {
                 pins.push(engine.adopt_undeclared(key, intent)?);
             } else if !is_declared() && !engine.is_strong(key) {
                 return Err(other(
-                    "the script used an undeclared key that this node does not own: declare it, give it the \
-                     hash tag of the first declared key, or found the cluster with --replicas all",
+                    "the script used an undeclared key that this node has not copied yet: declare it",
                 ));
             }
         }

@@ -261,6 +261,13 @@ pub(crate) enum CommandError {
         "TRYAGAIN the keys have no primary, or this node reaches no majority; the command was not executed"
     )]
     NoPrimary,
+    #[error(
+        "CROSSSLOT Keys in request don't hash to the same slot: give them one hash tag, as in {{user:1}}:cart, or set \
+         --replicas all on every member"
+    )]
+    CrossSlot,
+    #[error("TRYAGAIN the keys have different primaries while slots move; the command was not executed")]
+    SlotsMove,
     #[error("TRYAGAIN another node took too long to build the result; the command was not executed")]
     Overdue,
     /// The command may have been executed.
@@ -282,6 +289,16 @@ pub(crate) enum CommandError {
 }
 
 impl CommandError {
+    /// See [`CacheError::is_about_value`].
+    pub(crate) fn is_about_value(&self) -> bool {
+        match self {
+            Self::WrongType | Self::HashNotAnInteger | Self::HashNotAFloat | Self::ScoreNaN => true,
+            Self::Write(error) => error.is_about_value(),
+            Self::Answered(text) => text.starts_with("WRONGTYPE"),
+            _ => false,
+        }
+    }
+
     /// Returns the error for a request that has already written. Clients repeat a request that gets `-TRYAGAIN`,
     /// which would repeat those writes.
     pub(crate) fn after_write(error: impl Into<Self>) -> Self {

@@ -83,8 +83,12 @@ pub(crate) struct Session {
     pub(crate) route: Option<Route>,
     /// Whether this node executes the current command as its primary.
     pub(crate) is_routed: bool,
+    /// Whether this node is then the primary of all slots. A handover waits until the command has ended.
+    pub(crate) leads_all_slots: bool,
     /// The inbound barrier that has been passed since the unanswered requests arrived.
     pub(crate) passed_barrier: Option<InboundBarrier>,
+    /// The barrier after which the request that has just failed is executed again.
+    pub(crate) due_barrier: Option<InboundBarrier>,
     /// Whether the requests that have arrived were behind one that other nodes did not answer in time.
     pub(crate) has_waited_in_vain: bool,
     /// Whether this node executes the commands for another node's client, as an owner.
@@ -146,7 +150,9 @@ impl Session {
             in_script: false,
             route: None,
             is_routed: false,
+            leads_all_slots: false,
             passed_barrier: None,
+            due_barrier: None,
             has_waited_in_vain: false,
             is_forwarded: false,
             written_at: BTreeSet::new(),

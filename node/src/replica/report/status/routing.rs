@@ -59,8 +59,8 @@ pub(crate) fn outgrown() -> Warning {
     Warning::new(
         "the cluster has grown beyond its number of replicas, so routed keys now have different primaries",
         format!(
-            "Give keys that are used together one hash tag, or run `rumour leave` on the added nodes, and set \
-             --replicas all on every member before you add them again. {ROLLING_RESTART}"
+            "Give the keys of a script, transaction or move one hash tag, or set --replicas all on every member. \
+             {ROLLING_RESTART}"
         ),
     )
 }

@@ -7,7 +7,7 @@ use super::routing::listed;
 use crate::base::advice::{ROLLING_RESTART, bring_back};
 use crate::base::certificate::NOTICE_MS;
 use crate::base::memory_plan::MemoryPlan;
-use crate::cluster::configuration::{ClusterConfig, FullReplicationObstacle};
+use crate::cluster::configuration::ClusterConfig;
 use crate::cluster::lock_group::{LockStatus, STATE_BYTES_LIMIT};
 
 /// A source counts as behind once a write has waited this long for it.
@@ -164,21 +164,22 @@ pub(crate) fn membership_warnings(cluster: &ClusterConfig) -> impl Iterator<Item
             format!("Stop no further node. {}", bring_back(&unreachable)),
         )
     });
-    let not_full = cluster.full_replication_obstacle().map(|obstacle| {
-        let action = match obstacle {
-            FullReplicationObstacle::TooManyMembers => {
-                "Run `rumour leave` on nodes until there are no more members than replicas.".to_owned()
-            }
-            FullReplicationObstacle::Members(nodes) if nodes.is_empty() => {
-                "Wait until all members are up, and no node is joining.".to_owned()
-            }
-            FullReplicationObstacle::Members(nodes) => {
-                format!("Set --replicas all on {}. {ROLLING_RESTART}", listed(&nodes))
-            }
+    let not_full = cluster.members_without_full_replication().map(|nodes| {
+        let action = if nodes.is_empty() {
+            "Wait until all nodes run this release, are up and have copied the keys, and none is joining."
+                .to_owned()
+        } else {
+            format!("Set --replicas all on {}. {ROLLING_RESTART}", listed(&nodes))
         };
         Warning::new("--replicas all is not in effect, because the cluster has not adopted it", action)
     });
-    timed_out.into_iter().chain(not_full)
+    let raised = cluster.has_raised_replicas().then(|| {
+        Warning::new(
+            "every member keeps every key, because scripts or transactions have used keys with different hash tags",
+            format!("Set --replicas all on every member, so that this outlasts a restart of all nodes. {ROLLING_RESTART}"),
+        )
+    });
+    timed_out.into_iter().chain(not_full).chain(raised)
 }
 
 fn lock_warnings(locks: &LockStatus) -> Vec<Warning> {

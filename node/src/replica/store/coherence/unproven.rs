@@ -2,7 +2,7 @@
 
 use rumour_crdt::Entry;
 
-use crate::replica::store::apply::life_ms;
+use crate::replica::store::apply::{life_ms, receive_aside};
 
 /// What has arrived of a key. It may be stale or incomplete, so no client sees it.
 pub(in crate::replica::store) struct Unproven {
@@ -52,7 +52,7 @@ fn join(mut kept: Entry, mut incoming: Entry, now_ms: u64) -> Entry {
         std::mem::swap(&mut kept, &mut incoming);
     }
     let life_ms = life_ms(&kept, &incoming, now_ms);
-    let _ = kept.receive(&incoming, life_ms);
+    receive_aside(&mut kept, &incoming, life_ms);
     kept
 }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, fence};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
-use rumour_crdt::{Entry, Hlc, Stamp};
+use rumour_crdt::{Entry, Expiry, Hlc, Stamp};
 
 use super::growth::Growth;
 use super::memory::{EvictionPolicy, MemoryLimit};
@@ -38,12 +38,15 @@ pub(crate) struct Hooks {
     pub(crate) is_in_transit: TransitHook,
     /// Whether the namespace of a key has had a memory limit of its own.
     pub(crate) has_share: KeyHook<bool>,
+    /// Whether a key's expiry was set by a node, and not chosen by a client.
+    pub(crate) is_automatic_expiry: ExpiryHook,
     /// The latest time that this node has stamped, sent or received.
     pub(crate) clock: Box<dyn Fn() -> Hlc + Send + Sync>,
     pub(crate) evicted: KeyHook<()>,
 }
 
 type TransitHook = Box<dyn Fn(&[u8], Hlc) -> bool + Send + Sync>;
+type ExpiryHook = Box<dyn Fn(&[u8], Expiry) -> bool + Send + Sync>;
 type KeyHook<R> = Box<dyn Fn(&[u8]) -> R + Send + Sync>;
 /// Callback for a key whose value has expired or was invalidated. If the old entry may be served as a stale
 /// value, it is passed with the key's latest known stamp.

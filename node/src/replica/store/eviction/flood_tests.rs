@@ -16,6 +16,7 @@ fn fill(store: &Store, minter: &mut Minter, number: usize) {
 fn set_in_transit(store: &Store, is_in_transit: fn(&[u8]) -> bool) {
     store.set_hooks(Hooks {
         is_in_transit: Box::new(move |key, _| is_in_transit(key)),
+        is_automatic_expiry: Box::new(|_, _| false),
         has_share: Box::new(|_| false),
         clock: Box::new(Hlc::default),
         evicted: Box::new(|_| ()),

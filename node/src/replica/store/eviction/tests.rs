@@ -41,6 +41,7 @@ fn unacknowledged_and_recently_used_keys_are_not_evicted() {
     let (store, mut minter) = limited(EvictionPolicy::AllKeysLru, 150_000);
     store.set_hooks(Hooks {
         is_in_transit: Box::new(|key, _| key.starts_with(b"queued")),
+        is_automatic_expiry: Box::new(|_, _| false),
         has_share: Box::new(|_| false),
         clock: Box::new(Hlc::default),
         evicted: Box::new(|_| ()),

@@ -2,14 +2,14 @@
 
 use rumour_crdt::{Kind, PayloadRef};
 
-use crate::engine::{Edit, Engine, element_bytes};
+use crate::engine::{Edit, Engine};
 use crate::ports::redis::commands::arguments::name;
 use crate::ports::redis::commands::collections::read_collection;
 use crate::ports::redis::commands::sets::members::members;
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::session::Session;
 
-/// Adds the missing members and returns their number.
+/// Adds members, and returns how many of them are new.
 fn add<'a>(
     engine: &Engine,
     key: &[u8],
@@ -19,19 +19,13 @@ fn add<'a>(
         for member in added.clone() {
             name(member)?;
         }
-        let bytes = |member| element_bytes(member, 0);
-        // Only a set that is nearly full needs to know in advance which members are new.
-        if set.check_room(added.clone().map(bytes).sum()).is_err() {
-            match added.clone().filter(|member| !set.contains(member)).map(bytes).sum() {
-                0 => return Ok(0),
-                adding => set.check_room(adding)?,
-            }
+        if set.put_again(added.clone().map(|member| (member, PayloadRef::Member)))? {
+            return Ok(0);
         }
-        let mut count = 0;
-        for member in added.clone() {
-            count += usize::from(!set.contains(member) && set.put(member, PayloadRef::Member)?);
-        }
-        Ok(count)
+        set.check_room_for(added.clone().map(|member| (member, 0)))?;
+        added
+            .clone()
+            .try_fold(0, |count, member| Ok(count + usize::from(set.put(member, PayloadRef::Member)?)))
     })?
 }
 

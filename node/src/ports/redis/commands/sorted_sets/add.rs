@@ -115,7 +115,8 @@ impl Options {
             Outcome::Excluded => false,
             Outcome::New(_) | Outcome::Moved(_) => true,
             // An increment may be too small to change the sum, but several of them can add up.
-            Outcome::Same(score) => self.increment && given != 0.0 && score.is_finite(),
+            Outcome::Same(score) if self.increment => given != 0.0 && score.is_finite(),
+            Outcome::Same(score) => !self.present && score.to_bits() == given.to_bits(),
         }
     }
 
@@ -129,6 +130,12 @@ impl Options {
     ) -> Result<(usize, Outcome), CommandError> {
         for (_, member) in pairs {
             name(member)?;
+        }
+        let is_blind = !(self.absent || self.present || self.higher || self.lower || self.increment);
+        if is_blind
+            && set.put_again(pairs.iter().map(|(score, member)| (*member, PayloadRef::Score(*score))))?
+        {
+            return Ok((0, Outcome::Excluded));
         }
         if set.check_room(pairs.iter().map(|(_, member)| element_bytes(member, 0)).sum()).is_err() {
             self.check_exact_room(set, pairs)?;

@@ -280,6 +280,8 @@ fn update(
     let has_steps = takes_long || takes_elements_out || command.may_read_all_elements();
     match error {
         Some(CommandError::Write(CacheError::Evicted | CacheError::NotForSource)) => {}
+        // Its own request can wait for an earlier write that replaces the value.
+        Some(error) if error.is_about_value() => {}
         Some(CommandError::Write(CacheError::Closed | CacheError::ClockFault { .. })) if !has_steps => {}
         _ => return Some(outcome),
     }

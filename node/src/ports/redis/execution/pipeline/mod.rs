@@ -10,6 +10,7 @@ mod blocking;
 mod busy;
 mod forwarded;
 mod gate;
+mod jobs;
 mod overdue;
 mod owner;
 mod primary;

@@ -58,6 +58,9 @@ impl Pipeline {
             self.refuse(args, CacheError::Evicted.into(), output);
         } else if !must_fetch && self.execute(args, None, output, guard, may_fetch) {
             self.log_if_slow(args, began.elapsed());
+        } else if self.executor.session.due_barrier.is_some() {
+            self.hold(pending.args);
+            return false;
         } else {
             pending.fetched = std::mem::take(&mut self.fetched);
             self.pending = Some(pending);
@@ -75,18 +78,22 @@ impl Pipeline {
         output: &mut BytesMut,
         guard: &mut ExecutionGuard<'_>,
     ) -> bool {
-        self.execute(args, refused, output, guard, true) || self.run_after_eviction(args, output, guard)
+        self.execute(args, refused, output, guard, true) || self.run_postponed(args, output, guard)
     }
 
-    /// An eviction since the plan was made, even by an earlier request of this batch, can make an absent key
-    /// doubtful.
+    /// Handles a request that awaits earlier writes, or a recall. An eviction since the plan was made, even by an earlier
+    /// request of this batch, can make an absent key doubtful.
     #[cold]
-    fn run_after_eviction(
+    fn run_postponed(
         &mut self,
         args: Args<'_>,
         output: &mut BytesMut,
         guard: &mut ExecutionGuard<'_>,
     ) -> bool {
+        if self.executor.session.due_barrier.is_some() {
+            self.hold(args.to_owned());
+            return true;
+        }
         self.pending = PendingRequest::of(args, &self.executor.session, &self.executor.transaction);
         if self.pending.is_some() {
             // The earlier writes keep their pins until they are confirmed.

@@ -144,6 +144,7 @@ fn eviction_of_a_queued_write_does_not_refuse_a_later_value_without_an_expiry() 
     let store = store_of(WRITER, EvictionPolicy::VolatileTtl);
     store.set_hooks(Hooks {
         is_in_transit: Box::new(|_, _| true),
+        is_automatic_expiry: Box::new(|_, _| false),
         has_share: Box::new(|_| false),
         clock: Box::new(|| at(900)),
         evicted: Box::new(|_| ()),

@@ -3,7 +3,7 @@
 use rumour_crdt::{ActorId, Contents, Entry, Hlc};
 
 use crate::replica::progress::ANY_WRITER;
-use crate::replica::store::apply::life_ms;
+use crate::replica::store::apply::{life_ms, receive_aside};
 
 /// Maximum number of entries against which a copy is checked.
 const REQUIRED_LIMIT: usize = 8;
@@ -30,7 +30,7 @@ fn continues(entry: &Entry, delta: &Entry, now_ms: u64) -> bool {
 /// Returns whether a whole state contains or replaces all writes of another entry.
 fn contains(state: &Entry, other: &Entry, now_ms: u64) -> bool {
     let mut merged = state.clone();
-    let _ = merged.receive(other, life_ms(state, other, now_ms));
+    receive_aside(&mut merged, other, life_ms(state, other, now_ms));
     merged.version() == state.version()
 }
 

@@ -23,6 +23,7 @@ use crate::cluster::slot::SLOTS_PER_SHARD;
 use crate::replica::progress::RecentEvictions;
 use crate::replica::store::eviction::access::Usage;
 use crate::replica::store::removal::tombstone_queue::TombstoneQueue;
+use crate::replica::store::shown_versions::ShownVersions;
 use crate::replica::store::tag_index::ShardTags;
 
 pub(in crate::replica::store) use sampling::SeeRecord;
@@ -61,6 +62,7 @@ pub(in crate::replica::store) struct Shard {
     tags: ShardTags,
     pub(in crate::replica::store) due: DueTimes,
     pub(in crate::replica::store) recent: RecentEvictions,
+    pub(in crate::replica::store) shown_versions: ShownVersions,
     /// The position where the next search for eviction candidates starts.
     hand: ScanPlace,
     /// The slot whose disk index is trimmed next.
@@ -111,6 +113,7 @@ impl Shard {
             tags,
             due: DueTimes::new(slots),
             recent: RecentEvictions::default(),
+            shown_versions: ShownVersions::default(),
             tombstone_queue: TombstoneQueue::default(),
             reserved: [None; RESERVED_LIMIT],
             hand: ScanPlace::default(),
