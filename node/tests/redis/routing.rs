@@ -296,10 +296,10 @@ fn slots_have_their_own_primaries_if_nodes_own_different_keys() {
     assert_eq!(spanning(), 0);
     let pairs = Vec::from_iter((0..30).map(|key| format!("m{key} v"))).join(" ");
     assert!(is_error(&client.say(&format!("MSETNX {pairs}")), "CROSSSLOT"));
-    assert_eq!(spanning(), 0);
+    assert_eq!(spanning(), 1);
     let keys = Vec::from_iter((0..30).map(|key| format!("l{key}"))).join(" ");
     client.say(&format!("LMPOP 30 {keys} LEFT"));
-    assert_eq!(spanning(), 1);
+    assert_eq!(spanning(), 2);
     assert!(nodes.iter().any(|door| warns(door, "different primaries")));
 }
 
