@@ -129,6 +129,7 @@ impl Store {
     /// Evicts a foreign copy that only disconnected owners lack, if this node's policy allows it and the copy is not in
     /// use. `is_needed` is called under the shard's lock and must not block.
     pub(crate) fn evict_foreign(&self, key: &[u8], is_needed: impl Fn(&[u8]) -> bool) {
+        self.prepare_eviction();
         let (slot, hash) = self.locate(key);
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
         if !self.slots.held.contains(slot) && !self.is_in_use(slot, hash, key, is_needed) {

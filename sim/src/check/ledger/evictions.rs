@@ -170,16 +170,19 @@ impl Ledger {
     /// Returns whether a copy provably has every write to its key that any node has dropped. If a write of an earlier
     /// epoch has outlived the copy's epoch, nothing shows which of the removals before it still matter.
     pub(crate) fn has_all_dropped_writes(&self, key: &[u8], copy: &Entry) -> bool {
-        let evicted = self.evictions.of(key).iter().map(|eviction| &eviction.entry);
-        let mut dropped = evicted.chain(self.evictions.given_up.get(key).into_iter().flatten()).rev();
-        dropped.all(|entry| {
+        self.dropped(key).rev().all(|entry| {
             !entry.outlives(copy.stamp()) || entry.stamp() == copy.stamp() && contains(copy, entry)
         })
     }
 
-    /// Returns whether a node has given up a write that replaces all of a copy.
+    fn dropped(&self, key: &[u8]) -> impl DoubleEndedIterator<Item = &Entry> {
+        let evicted = self.evictions.of(key).iter().map(|eviction| &eviction.entry);
+        evicted.chain(self.evictions.given_up.get(key).into_iter().flatten())
+    }
+
+    /// Returns whether a node has dropped a write that replaces all of a copy.
     pub(crate) fn has_dropped_replacement(&self, key: &[u8], copy: &Entry) -> bool {
-        self.evictions.given_up.get(key).into_iter().flatten().any(|entry| entry.stamp() > copy.newest())
+        self.dropped(key).any(|entry| entry.stamp() > copy.newest())
     }
 
     pub(crate) fn was_evicted_at(&self, node: &str, key: &[u8]) -> bool {

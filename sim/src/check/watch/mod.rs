@@ -280,19 +280,13 @@ impl Watch {
             && self.ledger.lock().was_evicted_since(key, copy.stamp().time)
     }
 
-    /// Returns whether this node uses `volatile-ttl`, and some node has dropped a write that replaces a copy.
-    fn is_replaced_volatile(&self, key: &[u8], copy: &Entry) -> bool {
-        self.protection.policy == Some(EvictionPolicy::VolatileTtl)
-            && self.ledger.lock().has_dropped_replacement(key, copy)
-    }
-
     /// Records an entry that the node evicted, purged, or discarded on arrival.
     fn dropped(&self, key: &[u8], entry: &Entry) {
         let by_owner = self.is_owner(key);
         let is_protected = by_owner
             && self.protection.covers(key, entry)
             && !self.has_evicted_volatile(key, entry)
-            && !self.is_replaced_volatile(key, entry);
+            && !self.ledger.lock().has_dropped_replacement(key, entry);
         self.report(require(!is_protected, "a node evicts only what its policy allows", || {
             format!("{} was {}", super::show(key), State(entry))
         }));

@@ -122,7 +122,15 @@ impl Store {
     /// Counts the deferred debts as evictions if the store is half full. They then reach the other owners before this
     /// node evicts, and outlast its restart.
     pub(crate) fn review_deferred_debts(&self) {
-        if self.memory.used() >= self.memory.bytes_limit() / 2 && self.progress.has_deferred_debts() {
+        if self.memory.used() >= self.memory.bytes_limit() / 2 {
+            self.prepare_eviction();
+        }
+    }
+
+    /// Makes the deferred debts due before this node's first eviction, after which a key's absence proves no delete. The
+    /// caller must hold no shard.
+    pub(in crate::replica::store) fn prepare_eviction(&self) {
+        if !self.has_evicted_keys() && self.progress.has_deferred_debts() {
             self.note_evictions();
         }
     }

@@ -106,11 +106,10 @@ impl Store {
 
     fn drop_if_outdated(&self, shard: &mut Shard, at: Position, scope: &PurgeScope<'_>, purged: &mut Purged) {
         let slot = usize::from(at.slot);
-        // Under `volatile-ttl`, a copy without an expiry may have been replaced by a value that had one.
+        // A copy that has been deleted or overwritten goes even if this node may not evict it.
         let is_replaced = |record: &Record| {
             let newest = record.newest(shard.actors());
-            self.may_evict(record.key(), || true)
-                && scope.debt.keys.get(at.hash).is_some_and(|write| write.has_replaced(newest))
+            scope.debt.keys.get(at.hash).is_some_and(|write| write.has_replaced(newest))
         };
         match self.outdated_record(shard, at, scope) {
             Some(record) if self.may_drop(slot, record) || is_replaced(record) => {

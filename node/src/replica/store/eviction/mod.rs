@@ -229,6 +229,7 @@ impl Evictor<'_> {
     // Inlined, it would make every write save registers that only eviction needs.
     #[inline(never)]
     fn free_some(&self) -> Option<Room> {
+        self.store.prepare_eviction();
         let limit = self.memory.bytes_limit();
         let has_excess_dead = self.store.evicts_any() && self.memory.dead_bytes() > limit / DEAD_SHARE;
         let victims = self.memory.victims();

@@ -11,7 +11,8 @@ use crate::replica::progress::{
 };
 use crate::replica::store::tests::{at, get, store_with, write};
 use crate::replica::store::{
-    Applied, Delivery, EntrySender, Hooks, MemoryLimit, PurgeScope, Purged, SlotContents, WriteOrigins,
+    Applied, CollectionRule, Delivery, EntrySender, Hooks, MemoryLimit, PurgeScope, Purged, SlotContents,
+    WriteOrigins,
 };
 
 const ME: ActorId = ActorId::new(1);
@@ -47,6 +48,25 @@ fn after_eviction() -> Store {
     send(&store, value("new", 200), WRITER, 200);
     store.drop_stale(KEY);
     store
+}
+
+#[test]
+fn first_eviction_does_not_let_a_value_return_that_was_deleted_without_an_owner() {
+    let store = store_of(ME, EvictionPolicy::AllKeysLru);
+    let delete = Stamp { time: at(200), actor: WRITER, seq: 200 };
+    send(&store, value("old", 100), WRITER, 100);
+    send(&store, Entry::tombstone(delete, Some(&value("old", 100))), WRITER, 200);
+    let dots = [value("old", 100).stamp().dot(), delete.dot()].into_iter().collect();
+    store.progress().merged().add(Layer { slots: SlotSet::all(), dots }, Hlc::MAX);
+    let rule = CollectionRule { complete: Hlc::ZERO, until: Hlc::MAX, lacks_members: true, forces: false };
+    assert_eq!(store.collector().collect(rule, 100, || at(500), &|| (), &|_| false).forced, 1);
+
+    write(&store, &mut Minter::new(ME), b"large", Some(&vec![0; 2_000_000]), 600);
+    store.keep_within_limit();
+    assert!(store.has_evicted_keys());
+    send(&store, value("old", 100), OTHER, 700);
+
+    assert_eq!(get(&store, KEY, 0), None);
 }
 
 #[test]
@@ -362,10 +382,13 @@ fn unconfirmed_eviction_purges_the_older_copy_unless_its_node_evicts_nothing() {
         assert!(!peers.debts.owes(WRITER));
         peers.debts.handovers(OTHER, false, &peers.confirmations).remove(0)
     };
+    let mut renewed = value("old", 100);
+    assert!(renewed.set_expiry(Some(60_000), Stamp { time: at(250), actor: OTHER, seq: 1 }));
     for (policy, held, left) in [
         (EvictionPolicy::AllKeysLfu, value("old", 100), None),
         (EvictionPolicy::AllKeysLfu, value("new", 200), Some("new")),
-        (EvictionPolicy::NoEviction, value("old", 100), Some("old")),
+        (EvictionPolicy::NoEviction, value("old", 100), None),
+        (EvictionPolicy::NoEviction, renewed, Some("old")),
         (EvictionPolicy::VolatileTtl, value("old", 100), None),
     ] {
         let creditor = store_of(OTHER, policy);
@@ -376,7 +399,9 @@ fn unconfirmed_eviction_purges_the_older_copy_unless_its_node_evicts_nothing() {
         assert_eq!((purged.dropped, purged.kept), (0, 0), "an applied debt drops and keeps nothing again");
         creditor.purge_slot(slot_of(KEY), &scope(None, at(99)), &mut purged);
         assert_eq!((purged.dropped, purged.kept), (0, 0), "later epochs are spared");
-        creditor.purge_slot(slot_of(KEY), &scope(None, Hlc::MAX), &mut purged);
+        for position in creditor.purge_slot(slot_of(KEY), &scope(None, Hlc::MAX), &mut purged) {
+            creditor.purge_key(position, &scope(None, Hlc::MAX), &mut purged);
+        }
         assert_eq!(purged.dropped, u64::from(left.is_none()));
         assert_eq!(purged.kept, u64::from(left == Some("old")));
         assert_eq!(get(&creditor, KEY, 0), left.map(Bytes::from), "{policy}");

@@ -143,6 +143,7 @@ impl NamespaceLimits<'_> {
             else {
                 break;
             };
+            self.store.prepare_eviction();
             let mut shard = self.store.lock(slot / SLOTS_PER_SHARD);
             let candidate = Candidate { rank, slot, hash };
             has_evicted |= self.store.evictor().evict_from(&mut shard, candidate, victims, is_unacknowledged);

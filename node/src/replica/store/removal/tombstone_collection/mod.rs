@@ -402,6 +402,7 @@ impl TombstoneCollector<'_> {
 
     /// Evicts the oldest dead record of the next shard that has one. Returns whether there was one.
     pub(crate) fn evict_dead(&self) -> bool {
+        self.store.prepare_eviction();
         (0..SHARDS).any(|_| {
             let index = self.memory.dead_hand.fetch_add(1, Relaxed) % SHARDS;
             let mut shard = self.store.lock(index);
