@@ -34,6 +34,7 @@ FAULTS = {
     **dict.fromkeys(["taskiq", "docket", "streaq", "faststream"], "stream_jobs.py"),
 }
 SCENARIOS = PYTHON + JAVASCRIPT + list(FAULTS)
+INSTANCES = 3
 SCENARIO_SECONDS_LIMIT, FAULT_SECONDS_LIMIT = 120, 400
 
 
@@ -68,7 +69,7 @@ def empty_folder(path: Path) -> Path:
 
 def run_against(servers: Servers, name: str, logs: Path) -> bool:
     program = [sys.executable, str(HERE / "scenarios.py")] if name in PYTHON else ["node", str(HERE / "scenarios.cjs")]
-    return run(name, [*program, name], servers.ports, logs)
+    return run(name, [*program, name], servers.ports[-INSTANCES:], logs)
 
 
 def main(server: str, logs: Path, names: list[str]) -> bool:

@@ -1,8 +1,9 @@
-"""The servers under test: three rumour nodes on loopback, or one Redis in place of all three."""
+"""The servers under test: rumour nodes on loopback, or one Redis in place of all of them."""
 
 import contextlib
 import http.client
 import json
+import os
 import random
 import signal
 import socket
@@ -14,13 +15,14 @@ from pathlib import Path
 
 import redis
 
-NODES = 3
+NODES = int(os.environ.get("APPS_NODES", "3"))
+DEFAULT_REPLICAS = 3
 READY_SECONDS_LIMIT = 60
 UNUSED_PORTS = list(range(20_000, 30_000))
 
 
 class Servers(ABC):
-    """Processes that serve three Redis ports."""
+    """Processes that serve the Redis ports."""
 
     def __init__(self, folder: Path, ports: list[int]) -> None:
         self.folder, self.ports = folder, ports
@@ -83,6 +85,8 @@ class Cluster(Servers):
             "run",
             f"--name=n{node}",
             "--route=all",
+            # Most of the libraries use no hash tags.
+            *(["--replicas=all"] if NODES > DEFAULT_REPLICAS else []),
             "--key-file=cluster.key",
             f"--bootstrap-expect={NODES}",
             f"--listen=127.0.0.1:{self.peer_ports[node]}",
