@@ -71,6 +71,8 @@ struct Contribution {
     has_expired: bool,
     /// Whether a node held it when it lost its memory.
     was_in_crash: bool,
+    /// Whether a node that may not evict it has dropped it, because a debt names a write that replaces it.
+    was_purged: bool,
     end: Option<End>,
 }
 
@@ -215,6 +217,12 @@ impl ContributionHistory {
         witnesses.for_each(|known| *known = None);
     }
 
+    /// Records that a node which may not evict this state has learned that it is replaced, and has dropped it.
+    pub(crate) fn purge(&mut self, entry: &Entry) {
+        let held = self.held(entry).unwrap_or_default();
+        self.update(&held, |one| one.was_purged = true);
+    }
+
     /// Records that a node lost its memory while it held this state.
     pub(crate) fn crash(&mut self, entry: &Entry) {
         // The state was checked when it was stored.
@@ -322,6 +330,7 @@ impl ContributionHistory {
                 expiry: (Stamp::ZERO, Stamp::ZERO),
                 has_expired: false,
                 was_in_crash: false,
+                was_purged: false,
                 end: None,
             };
             self.made.insert(dot, contribution);

@@ -119,7 +119,8 @@ impl ContributionHistory {
     ) -> Checked {
         dropped.try_for_each(|dot| {
             let one = &self.made[dot];
-            require(self.is_removed(one) || one.has_expired, "only removed data is taken for removed", || {
+            let has_ended = self.is_removed(one) || one.has_expired || one.was_purged;
+            require(has_ended, "only removed data is taken for removed", || {
                 format!("{} of {}", describe(*dot, one), State(sent))
             })
         })

@@ -283,14 +283,19 @@ impl Watch {
     /// Records an entry that the node evicted, purged, or discarded on arrival.
     fn dropped(&self, key: &[u8], entry: &Entry) {
         let by_owner = self.is_owner(key);
-        let is_protected = by_owner
-            && self.protection.covers(key, entry)
-            && !self.has_evicted_volatile(key, entry)
-            && !self.ledger.lock().has_dropped_replacement(key, entry);
+        let is_covered = by_owner && self.protection.covers(key, entry);
+        let is_replaced = is_covered && self.ledger.lock().has_dropped_replacement(key, entry);
+        let is_protected = is_covered && !is_replaced && !self.has_evicted_volatile(key, entry);
         self.report(require(!is_protected, "a node evicts only what its policy allows", || {
             format!("{} was {}", super::show(key), State(entry))
         }));
-        self.record(key, |history, site| history.see(entry, site.now_ms).map(drop));
+        self.record(key, |history, site| {
+            history.see(entry, site.now_ms)?;
+            if is_replaced {
+                history.purge(entry);
+            }
+            Ok(())
+        });
         self.ledger.lock().unprotect(&self.label, key, Instant::now());
         if self.is_worker {
             // The copies that a worker drops must never cost the cluster a key.
