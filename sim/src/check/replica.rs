@@ -181,7 +181,7 @@ impl Replica {
         self.flushed = watermark;
         self.entries.retain(|key, entry| {
             let mut deleted = entry.clone();
-            let _ = Entry::merge(&mut deleted, &Entry::tombstone(watermark, None));
+            deleted.remove_before(watermark);
             is_journal(key) || entry.stamp() >= watermark || deleted.contents().is_some()
         });
         Ok(())
