@@ -35,6 +35,8 @@ fn lower_limits_restrict_clients_but_not_merges() {
 
     // It starts only now, because the limits of the primary apply to `SETRANGE`.
     let high = Spec::keyed(&dir, "b").seed(low.spec.peer()).serve();
+    // Until it has caught up, it forwards its writes.
+    wait_stored(&high, 0);
     assert_eq!(high.client().call(&[b"HSET", b"h", b"f", &value]), Reply::Number(1));
     client.wait_reply("HSTRLEN h f", &Reply::Number(1_048_577));
     assert!(client.say("HSET h g v").is_error("ERR the key would take"));
