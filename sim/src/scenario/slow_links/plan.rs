@@ -89,7 +89,7 @@ impl LinkPlan {
 
     /// Returns whether both sides of a partition elect primaries, which change again when it heals.
     pub(super) fn has_takeovers(&self) -> bool {
-        self.routes && !self.starts_empty() && self.situation != Situation::Pause
+        (self.routes || self.edits_string) && !self.starts_empty() && self.situation != Situation::Pause
     }
 
     /// Creates the cluster. It is not watched, because the models compare every member after every change.
