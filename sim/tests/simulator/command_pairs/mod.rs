@@ -59,7 +59,7 @@ impl Pair {
         let has_same_data = expected.data == found.data;
         match (first.effect, second.effect) {
             (Decides, _) => false,
-            (_, Increments | Adds) if expected.has_failed => true,
+            (_, Increments | Adds | Replaces) if expected.has_failed => true,
             (Replaces, Increments) => true,
             (Replaces, Adds) => second.family == Family::Sketch,
             (Increments, Adds) => first.family == second.family,
