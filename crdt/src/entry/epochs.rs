@@ -166,9 +166,10 @@ impl Entry {
         let has_kind = self.contents().is_none_or(|contents| Some(contents.kind()) == kind);
         if self.stamp == epoch {
             // Contents of another type have no contributions after the epoch, but their expiry belongs to it.
-            return kind
-                .filter(|_| !has_kind)
-                .map_or_else(|| self.clone(), |kind| self.with_contents(Contents::delta(kind)));
+            return match kind {
+                Some(kind) if !has_kind => self.with_contents(Contents::delta(kind)),
+                _ => self.clone(),
+            };
         }
         let mut raised = Self::of_epoch(epoch);
         raised.seen.join(&self.seen);

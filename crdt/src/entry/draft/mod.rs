@@ -230,7 +230,7 @@ impl<'a> Draft<'a> {
         self.is_recording
     }
 
-    /// Marks the local writes as puts of members that the key has shown already.
+    /// Records that this write only adds members that exist already, so that it causes no event.
     pub fn mark_repeat(&mut self) {
         self.is_repeat = true;
     }

@@ -50,8 +50,8 @@ impl ClusterConfig {
 
     /// Returns this node's cluster, if that has run a spanning command and does not replicate fully anyway.
     pub(crate) fn spanned(&self) -> Option<Lineage> {
-        let known = self.configuration().filter(|_| self.is_partial())?;
-        self.spanned.filter(|cluster| *cluster == known.lineage())
+        let cluster = self.configuration()?.lineage();
+        (self.is_partial() && self.spanned == Some(cluster)).then_some(cluster)
     }
 
     /// Returns whether spanning commands make the cluster keep more copies than this node's setting asks for.

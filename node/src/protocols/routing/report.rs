@@ -19,7 +19,7 @@ pub(super) struct Counts {
     spanning_last: Mutex<Option<Instant>>,
 }
 
-/// Why no node can use several slots in one step.
+/// The reason why a request on keys in several slots cannot be atomic.
 #[cfg(feature = "redis")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SeparatePrimaries {
@@ -57,7 +57,7 @@ impl RoutingService {
     ) -> Result<(), SeparatePrimaries> {
         let state = self.state.read();
         if state.primaries.has_one_primary() {
-            // A node that leads nothing executes the request because no member is able to.
+            // If no member has the Redis port or scripts, a worker executes the request without being a primary.
             let leads = state.primaries.leads();
             let is_moving = !leads.is_empty() && slots.any(|slot| !leads.contains(slot));
             return if is_moving { Err(SeparatePrimaries::WhileSlotsMove) } else { Ok(()) };

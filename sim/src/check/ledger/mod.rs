@@ -312,7 +312,9 @@ impl Ledger {
         };
         let (seen, mut wrote) = (Face::of(entry), Face::of(minted));
         let value = self.minted.get(&seen.stamp.dot()).filter(|value| value.key == key);
-        if let Some(value) = value.filter(|_| wrote.stamp < seen.stamp) {
+        if let Some(value) = value
+            && wrote.stamp < seen.stamp
+        {
             // A change of the expiry applies to an earlier value that its writer has not seen.
             wrote = Face { expiry: wrote.expiry, ..Face::of(&value.entry) };
         }

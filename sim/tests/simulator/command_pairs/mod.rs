@@ -26,7 +26,7 @@ use crate::{is_long_form, output_of};
 const LATENCY_MS: u64 = 2;
 const SETTLING: Duration = Duration::from_millis(60);
 const PAIRS_AT_ONCE: usize = 200;
-/// The short form takes one of this many pairs whose first write can be overtaken.
+/// The gate tries one pair in this many, and fewer still of those that begin with a routed write.
 const SAMPLING: usize = 64;
 
 #[derive(Clone, Copy)]
