@@ -101,9 +101,8 @@ impl RowUser {
             for key in (0..KEYS).filter(|key| !self.may_be_lost(*key)) {
                 let shown = cache.get(row_name(key)).await;
                 let row = self.table.row(key.to_string().as_bytes());
-                // A member that was left behind may have loaded the row before its delete.
-                let may_return =
-                    row.is_none() && self.cluster.ledger().lock().has_forced_marker(row_name(key).as_bytes());
+                // Without room for the journal entry, a member that was left behind keeps an earlier load.
+                let may_return = self.cluster.ledger().lock().has_forced_marker(row_name(key).as_bytes());
                 if shown.as_ref() != Ok(&row) && !(may_return && shown.is_ok()) {
                     return Some(format!("{} shows {shown:?} at n{node} and is {row:?}", row_name(key)));
                 }

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use rumour_crdt::{Body, Entry, Hlc};
 
 use super::tombstone_queue::{PRUNE_LEN_MIN, QueuedTombstone};
+use crate::base::database::{JOURNAL, database_of};
 use crate::base::env::Removal;
 use crate::base::worker;
 use crate::replica::store::coherence::horizon::LossCause;
@@ -266,6 +267,9 @@ impl TombstoneCollector<'_> {
         let is_guarded = || {
             if !is_held {
                 is_delivered(key)
+            } else if rule.lacks_members && database_of(key) == JOURNAL {
+                // Only this entry shows that a value which an absent member has loaded is outdated.
+                false
             } else if needs_debt && self.store.may_evict(key, || false) {
                 true
             } else {

@@ -6,6 +6,7 @@ use crate::cluster::slot_set::SlotSet;
 use crate::engine::testing::engine_at;
 use crate::replica::progress::Layer;
 use crate::replica::progress::evidence::DirectAccess;
+use crate::replica::source::journal;
 use crate::replica::store::tests::{at, limited, store};
 use crate::replica::store::{Applied, Delivery, EvictionPolicy};
 
@@ -135,6 +136,22 @@ fn tombstone_goes_without_a_member_only_once_the_writes_that_it_removed_count_as
         store.collector().review_kept(Hlc::MAX);
     }
     assert_eq!(store.collector().collect(rule, 100, || at(500), &|| (), &|_| false).forced, 1);
+}
+
+#[test]
+fn journal_entry_waits_for_an_absent_member_while_there_is_room() {
+    let (store, mut minter) = new();
+    write(&store, &mut minter, b"row", None);
+    write(&store, &mut minter, &journal::key_for(b"row"), None);
+    let dots = [rumour_crdt::Dot { actor: ActorId::new(1), seq: 2 }].into_iter().collect();
+    store.progress().merged().add(Layer { slots: SlotSet::all(), dots }, Hlc::MAX);
+    let remove = |forces| {
+        let rule = CollectionRule { complete: Hlc::ZERO, until: Hlc::MAX, lacks_members: true, forces };
+        store.collector().review_kept(Hlc::MAX);
+        store.collector().collect(rule, 100, || at(500), &|| (), &|_| false).forced
+    };
+    assert_eq!((remove(false), store.collector().kept_tombstones()), (1, 1));
+    assert_eq!((remove(true), store.collector().kept_tombstones()), (1, 0));
 }
 
 #[test]
