@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::prober::Prober;
-use super::queue::{OwnerQueue, PACING};
+use super::queue::OwnerQueue;
 use super::turns::ForwardingTurns;
 use super::{ExecutingNode, Work};
 use crate::cluster::placement::{Owners, Share};
@@ -47,7 +47,7 @@ pub(super) struct Link {
 impl Link {
     fn new(prober: Arc<Prober>, peer: Peer) -> Self {
         let incarnation = peer.info().incarnation;
-        let queue = OwnerQueue::new(PACING, Patience::default());
+        let queue = OwnerQueue::new(Patience::default());
         Self {
             peer,
             incarnation,

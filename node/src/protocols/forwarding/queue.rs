@@ -3,21 +3,18 @@
 use std::ops::Range;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{Outcomes, SlotVisit, Work};
-use crate::protocols::peers::send_queue::{Pacing, SendQueue};
+use crate::protocols::peers::send_queue::SendQueue;
 
 /// Maximum number of commands in a batch. An owner executes no more.
 pub(crate) const COMMANDS_LIMIT: usize = 1024;
 /// No more commands are added to a batch of this size.
 const BATCH_BYTES_LIMIT: usize = 256 * 1024;
-/// A batch waits at most 2 ms for the reply to an earlier one, because the owner may be far away.
-pub(super) const PACING: Pacing = Pacing { in_flight_limit: 64, batch_delay: Duration::from_millis(2) };
 
 pub(super) type OwnerQueue = SendQueue<CommandBatch>;
 
@@ -143,14 +140,16 @@ impl OwnerQueue {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::protocols::forwarding::messages::ForwardedOutcome;
-    use crate::protocols::peers::send_queue::{Health, Patience};
+    use crate::protocols::peers::send_queue::{BATCH_DELAY, Health, Patience};
 
     const MS: Duration = Duration::from_millis(1);
 
     fn queue() -> OwnerQueue {
-        OwnerQueue::new(PACING, Patience { late: 10 * MS, silent: 100 * MS })
+        OwnerQueue::new(Patience { late: 10 * MS, silent: 100 * MS })
     }
 
     fn submit(queue: &mut OwnerQueue, now: Instant) -> Arc<SharedResult> {
@@ -171,7 +170,7 @@ mod tests {
         (0..=COMMANDS_LIMIT).for_each(|_| drop(submit(&mut queue, now)));
         queue.open_for(&Work::Short { resp3: true }, 1, now).push(b"GET k\r\n", false);
         assert!(queue.poll_batches(now).is_empty());
-        assert_eq!(queue.poll_timeout(now), Some(now + PACING.batch_delay));
+        assert_eq!(queue.poll_timeout(now), Some(now + BATCH_DELAY));
         queue.handle_end(now, true, now + MS);
         assert_eq!(counts(&queue.poll_batches(now + MS)), [COMMANDS_LIMIT, 1, 1]);
         assert_eq!(queue.poll_timeout(now + MS), None);

@@ -12,15 +12,10 @@ use tokio::time::{Instant, sleep_until};
 
 /// Maximum number of times that a growing batch waits for the other tasks.
 const GATHER_YIELDS: usize = 4;
-
-/// When the batches of a queue may be sent.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Pacing {
-    /// No more batches are sent while this many await their replies.
-    pub(crate) in_flight_limit: usize,
-    /// Maximum time that a batch waits for the reply to an earlier one.
-    pub(crate) batch_delay: Duration,
-}
+/// No more batches are sent while this many await their replies.
+const IN_FLIGHT_LIMIT: usize = 64;
+/// Maximum time that a batch waits for the reply to an earlier one. It is short, because the peer may be far away.
+pub(crate) const BATCH_DELAY: Duration = Duration::from_millis(2);
 
 /// How a peer responds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,7 +48,6 @@ impl Patience {
 /// The unsent batches for one peer, and the times of those in flight. It does no I/O, and is given the time.
 #[derive(Debug)]
 pub(crate) struct SendQueue<B> {
-    pacing: Pacing,
     pub(crate) patience: Patience,
     waiting: Vec<B>,
     /// When each unanswered batch was taken for sending, oldest first.
@@ -64,9 +58,8 @@ pub(crate) struct SendQueue<B> {
 }
 
 impl<B> SendQueue<B> {
-    pub(crate) fn new(pacing: Pacing, patience: Patience) -> Self {
+    pub(crate) fn new(patience: Patience) -> Self {
         Self {
-            pacing,
             patience,
             waiting: Vec::new(),
             in_flight: Vec::new(),
@@ -108,14 +101,14 @@ impl<B> SendQueue<B> {
     /// Returns when the next batch may be sent, unless that depends on a reply.
     fn due_at(&self, now: Instant) -> Option<Instant> {
         let may_send =
-            self.health(now) == Health::Prompt && self.in_flight.len() < self.pacing.in_flight_limit;
-        may_send.then(|| self.in_flight.last().map_or(now, |sent_at| *sent_at + self.pacing.batch_delay))
+            self.health(now) == Health::Prompt && self.in_flight.len() < IN_FLIGHT_LIMIT;
+        may_send.then(|| self.in_flight.last().map_or(now, |sent_at| *sent_at + BATCH_DELAY))
     }
 
     /// Returns the batches that [`poll_batches`](Self::poll_batches) would return now.
     pub(crate) fn due(&self, now: Instant) -> &[B] {
         let is_due = self.due_at(now).is_some_and(|due_at| due_at <= now);
-        let room = if is_due { self.pacing.in_flight_limit - self.in_flight.len() } else { 0 };
+        let room = if is_due { IN_FLIGHT_LIMIT - self.in_flight.len() } else { 0 };
         &self.waiting[..room.min(self.waiting.len())]
     }
 

@@ -16,10 +16,8 @@ use super::jobs::{JOBS_LIMIT, Job, PackedOutcome};
 use crate::base::lock_order::Mutex;
 use crate::base::timeouts::SILENCE_LIMIT;
 use crate::protocols::forwarding::{Payload, Prober, QUIET_LIMIT};
-use crate::protocols::peers::send_queue::{BatchSender, Pacing, Patience, SendQueue, send_batches};
+use crate::protocols::peers::send_queue::{BatchSender, Patience, SendQueue, send_batches};
 
-/// A reply waits for the barrier, so a batch does not wait for it.
-const PACING: Pacing = Pacing { in_flight_limit: 32, batch_delay: Duration::ZERO };
 /// No other node can execute the jobs, so only an unanswered probe ends the wait for a primary.
 const PATIENCE: Patience = Patience { late: Duration::MAX, silent: Duration::MAX };
 
@@ -83,7 +81,7 @@ impl RoutingService {
             return link.clone();
         }
         let wake = Arc::<Notify>::default();
-        let queue = Mutex::new(SendQueue::new(PACING, PATIENCE));
+        let queue = Mutex::new(SendQueue::new(PATIENCE));
         let link = Arc::new(Link { peer: peer.clone(), queue, wake: wake.clone() });
         links.insert(name, link.clone());
         drop(links);
