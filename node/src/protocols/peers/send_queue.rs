@@ -59,13 +59,7 @@ pub(crate) struct SendQueue<B> {
 
 impl<B> SendQueue<B> {
     pub(crate) fn new(patience: Patience) -> Self {
-        Self {
-            patience,
-            waiting: Vec::new(),
-            in_flight: Vec::new(),
-            answered_at: None,
-            suspensions: 0,
-        }
+        Self { patience, waiting: Vec::new(), in_flight: Vec::new(), answered_at: None, suspensions: 0 }
     }
 
     /// Returns the first unsent batch that has room, or else a new one.
@@ -100,8 +94,7 @@ impl<B> SendQueue<B> {
 
     /// Returns when the next batch may be sent, unless that depends on a reply.
     fn due_at(&self, now: Instant) -> Option<Instant> {
-        let may_send =
-            self.health(now) == Health::Prompt && self.in_flight.len() < IN_FLIGHT_LIMIT;
+        let may_send = self.health(now) == Health::Prompt && self.in_flight.len() < IN_FLIGHT_LIMIT;
         may_send.then(|| self.in_flight.last().map_or(now, |sent_at| *sent_at + BATCH_DELAY))
     }
 

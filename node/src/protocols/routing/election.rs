@@ -294,8 +294,14 @@ impl RoutingService {
         let _ = timeout_at(deadline, self.peers.replica.await_logged()).await;
         let Some(tracker) = self.peers.replica.fanout.track_queued(claimant.node()) else { return true };
         let lag = self.peers.replica.fanout.lag_of(claimant.node(), Instant::now()).unwrap_or_default();
-        let awaits_log = self.state.read().primaries.awaits_log(lag);
-        awaits_log && timeout_at(deadline, tracker.held_by(claimant.info().incarnation)).await.is_ok()
+        if !self.state.read().primaries.awaits_log(claimant.node(), lag) {
+            return false;
+        }
+        let is_drained = timeout_at(deadline, tracker.held_by(claimant.info().incarnation)).await.is_ok();
+        if !is_drained {
+            self.update(|primaries| primaries.handle_missed_drain(claimant.node()));
+        }
+        is_drained
     }
 
     pub(super) async fn answer_announcement(

@@ -75,6 +75,8 @@ struct Member {
     own_side: Side,
     /// Whether this node must complete a sync session with the member before it offers slots.
     needs_sync: bool,
+    /// When a claim of the member last waited in vain for this node's log.
+    missed_drain_ms: Option<u64>,
 }
 
 impl Member {
@@ -304,7 +306,8 @@ impl Primaries {
                 None => Side::default(),
             };
             let needs_sync = self.syncs_since_ms.is_some() && !is_lite(connection.0);
-            self.members.insert(node, Member { connection, candidacy: None, own_side, needs_sync });
+            let member = Member { connection, candidacy: None, own_side, needs_sync, missed_drain_ms: None };
+            self.members.insert(node, member);
             if is_lite(connection.0) {
                 self.has_news = true;
                 continue;

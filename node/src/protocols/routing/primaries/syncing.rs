@@ -137,11 +137,24 @@ impl Primaries {
 
     /// Returns whether the answer to a claim waits for this node's log, whose oldest write has the age `lag`. After a
     /// failure, a log that is far behind is reported as [undrained](Self::note_drain) at once. The exception is a log
-    /// that may contain writes which this node executed as a primary.
-    pub(crate) fn awaits_log(&self, lag: Duration) -> bool {
+    /// that may contain writes which this node executed as a primary. One backlog delays only one claim, unless the
+    /// claimant cannot do without it.
+    pub(crate) fn awaits_log(&self, claimant: &NodeId, lag: Duration) -> bool {
+        let age = |at_ms: u64| Duration::from_millis(self.now_ms - at_ms);
+        let missed_ms = self.members.get(claimant).and_then(|member| member.missed_drain_ms);
+        if !self.needs_majority && missed_ms.is_some_and(|at_ms| lag > age(at_ms) + HANDOVER_LIMIT) {
+            return false;
+        }
         // The lag is sampled, so the oldest write may be a little older.
-        let is_in_log = |at_ms: u64| Duration::from_millis(self.now_ms - at_ms) <= lag + HANDOVER_LIMIT;
+        let is_in_log = |at_ms: u64| age(at_ms) <= lag + HANDOVER_LIMIT;
         !self.is_failing_over() || lag <= HANDOVER_LIMIT || self.gave_up_ms.is_some_and(is_in_log)
+    }
+
+    /// Records that a claim has waited for this node's log for as long as it may.
+    pub(crate) fn handle_missed_drain(&mut self, claimant: &NodeId) {
+        if let Some(member) = self.members.get_mut(claimant) {
+            member.missed_drain_ms = Some(self.now_ms);
+        }
     }
 
     /// Requires a catch-up for the slots that a claim has `won` if a member could not deliver its writes. The member

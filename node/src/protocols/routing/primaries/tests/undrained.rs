@@ -117,8 +117,8 @@ fn claim_after_a_failure_skips_a_log_that_is_far_behind() {
         let mut net = Net::three(partition);
         net.isolate(0);
         net.run(500);
-        assert_eq!(net.nodes[2].awaits_log(FAR_BEHIND), partition == Partition::Majority);
-        assert!(net.nodes[2].awaits_log(Duration::from_secs(1)));
+        assert_eq!(net.nodes[2].awaits_log(&net.nodes[1].me, FAR_BEHIND), partition == Partition::Majority);
+        assert!(net.nodes[2].awaits_log(&net.nodes[1].me, Duration::from_secs(1)));
     }
 }
 
@@ -127,12 +127,15 @@ fn claim_waits_for_every_log_in_a_planned_handover() {
     let mut net = Net::three(Partition::Continue);
     net.resigned.insert(0);
     net.run(1_000);
-    assert!(net.nodes[2].awaits_log(FAR_BEHIND));
+    assert!(net.nodes[2].awaits_log(&net.nodes[1].me, FAR_BEHIND));
 
     net.isolate(0);
     net.run(500);
 
-    assert!(net.nodes[2].awaits_log(FAR_BEHIND), "a node that has resigned and stopped has not failed");
+    assert!(
+        net.nodes[2].awaits_log(&net.nodes[1].me, FAR_BEHIND),
+        "a node that has resigned and stopped has not failed"
+    );
 }
 
 #[test]
@@ -141,6 +144,22 @@ fn claim_after_a_failure_waits_for_the_log_of_a_former_primary() {
     net.resigned.insert(0);
     net.isolate(2);
     net.run(8_000);
-    assert!(net.nodes[0].awaits_log(FAR_BEHIND));
-    assert!(!net.nodes[0].awaits_log(Duration::from_secs(4)), "this log has only later writes");
+    assert!(net.nodes[0].awaits_log(&net.nodes[1].me, FAR_BEHIND));
+    assert!(
+        !net.nodes[0].awaits_log(&net.nodes[1].me, Duration::from_secs(4)),
+        "this log has only later writes"
+    );
+}
+
+#[test]
+fn one_backlog_delays_only_one_claim() {
+    for partition in MODES {
+        let mut net = Net::three(partition);
+        let claimant = net.nodes[1].me.clone();
+        net.nodes[0].handle_missed_drain(&claimant);
+        net.run(5_000);
+        assert_eq!(net.nodes[0].awaits_log(&claimant, FAR_BEHIND), partition == Partition::Majority);
+        assert!(net.nodes[0].awaits_log(&claimant, Duration::from_secs(4)), "this log has only later writes");
+        assert!(net.nodes[0].awaits_log(&net.nodes[2].me, FAR_BEHIND));
+    }
 }
