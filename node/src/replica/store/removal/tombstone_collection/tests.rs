@@ -143,7 +143,7 @@ fn journal_entry_waits_for_an_absent_member_while_there_is_room() {
     let (store, mut minter) = new();
     write(&store, &mut minter, b"row", None);
     write(&store, &mut minter, &journal::key_for(b"row"), None);
-    let dots = [rumour_crdt::Dot { actor: ActorId::new(1), seq: 2 }].into_iter().collect();
+    let dots = (1..=2).map(|seq| rumour_crdt::Dot { actor: ActorId::new(1), seq }).collect();
     store.progress().merged().add(Layer { slots: SlotSet::all(), dots }, Hlc::MAX);
     let remove = |forces| {
         let rule = CollectionRule { complete: Hlc::ZERO, until: Hlc::MAX, lacks_members: true, forces };
