@@ -268,10 +268,13 @@ impl RoutingService {
         Announcement { clock: replica.clock.send_time(), flushed: replica.shared_flush(), candidacy }
     }
 
-    fn receive(&self, from: &Peer, Announcement { clock, flushed, candidacy }: Announcement) {
+    /// Returns whether the announcement is a reason for a round.
+    fn receive(&self, from: &Peer, Announcement { clock, flushed, candidacy }: Announcement) -> bool {
         self.peers.replica.follow(clock, flushed);
-        self.update(|primaries| primaries.handle_candidacy(from.node(), connection_of(from), candidacy));
+        let is_news =
+            self.update(|primaries| primaries.handle_candidacy(from.node(), connection_of(from), candidacy));
         self.changed.notify_waiters();
+        is_news
     }
 
     /// Waits for the commands that began under an earlier choice of primaries. Returns whether they have ended.
@@ -318,8 +321,10 @@ impl RoutingService {
         if is_claim {
             self.receipts.handle_takeover(from.incarnation, theirs.clock, theirs.candidacy.keeps.clone());
         }
-        self.receive(&peer, theirs);
-        self.wake.notify_one();
+        // Two nodes whose claims fail would otherwise wake each other without a pause.
+        if self.receive(&peer, theirs) {
+            self.wake.notify_one();
+        }
         // The answer lets a stopping primary close its connections, so its replies must have arrived.
         poll_until(deadline, || !has_resigned || !self.links.awaits(&peer)).await;
         // Take the answer first: slots that this node gives up during the drain may have later writes.

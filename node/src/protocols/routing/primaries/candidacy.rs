@@ -106,21 +106,28 @@ impl Primaries {
         }
     }
 
-    /// Records a member's candidacy, and stops leading wherever another candidate precedes this node.
-    pub(crate) fn handle_candidacy(&mut self, from: &NodeId, on: Connection, theirs: PrimaryCandidacy) {
+    /// Records a member's candidacy, and stops leading wherever another candidate precedes this node. Returns whether
+    /// a round may now achieve more than the last one.
+    pub(crate) fn handle_candidacy(
+        &mut self,
+        from: &NodeId,
+        on: Connection,
+        theirs: PrimaryCandidacy,
+    ) -> bool {
         let Some(member) = self.members.get_mut(from).filter(|member| member.connection == on) else {
-            return;
+            return false;
         };
         self.is_undrained |= theirs.is_undrained;
         let known = member.candidacy.as_ref();
         if known.is_some_and(|known| known.sequence > theirs.sequence) {
-            return;
+            return false;
         }
         let has_returned =
             known.is_none() && !theirs.offers.is_empty() && (member.own_side, &self.me) < (theirs.side, from);
         let had_majority = member.own_side.members as usize > self.voters.members.len() / 2;
         let has_new_offers = known.is_none_or(|known| known.offers != theirs.offers);
         let is_news = has_new_offers || known.is_some_and(|known| known.holds != theirs.holds);
+        let may_have_released = !theirs.is_claim || is_news;
         let lost = known.map_or_default(|known| &known.connected - &theirs.connected);
         if theirs.holds.is_empty() {
             self.grant.handle_release(on.0, theirs.sequence);
@@ -146,7 +153,8 @@ impl Primaries {
         self.has_news |= is_news && self.is_missed(from) || self.suspects_partition(&lost);
         let has_new_distant = self.update_distant();
         let has_new_appointment = self.adopt(appointment);
-        self.decide(has_new_offers || has_new_distant || has_new_setting || has_new_appointment);
+        let has_changed = has_new_offers || has_new_distant || has_new_setting || has_new_appointment;
+        self.decide(has_changed) || may_have_released || self.has_news
     }
 
     /// Returns whether a member has `lost` a node that still seems connected here. Other nodes may be cut off

@@ -211,6 +211,18 @@ impl Net {
 const MODES: [Partition; 2] = [Partition::Continue, Partition::Majority];
 
 #[test]
+fn repeated_claim_is_no_reason_for_a_round() {
+    let mut net = Net::three(Partition::Continue);
+    net.run(1_000);
+    let reasons = [true, false].map(|is_claim| {
+        let (mut candidacy, on) = (net.nodes[2].candidacy_for(&name(1)), net.connection(1, 2));
+        candidacy.is_claim = is_claim;
+        net.nodes[1].handle_candidacy(&name(2), on, candidacy)
+    });
+    assert_eq!(reasons, [false, true]);
+}
+
+#[test]
 fn a_higher_capability_precedes_an_earlier_name() {
     for (capabilities, resigned, primary) in [
         ([Lists, Lists, Lists], None, 0),
