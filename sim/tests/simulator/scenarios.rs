@@ -96,10 +96,9 @@ fn release_only_one_redis_on_five_nodes() {
 /// The catalogue of rare failures lists this fault. If the run passes, the fault is fixed or needs another seed.
 #[test]
 #[ignore = "takes long"]
-fn release_only_known_fault_sends_a_large_string_twice() {
+fn release_only_string_that_is_edited_during_a_fill_crosses_once() {
     let scenario = find("slow-links").unwrap();
     let settings = Settings { wall_budget: WALL_BUDGET, ..Settings::new(344) };
     let report = scenario.run_to_violation(scenario.nodes_default, settings, Excerpt::default()).unwrap();
-    let violations = format!("{:?}", report.violations);
-    assert!(violations.contains("repair traffic is bounded by what was missing"), "{violations}");
+    assert!(report.violations.is_empty(), "{:?}", report.violations);
 }

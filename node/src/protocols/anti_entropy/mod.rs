@@ -42,7 +42,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rumour_crdt::reconcile::Position;
-use rumour_crdt::{Entry, Hlc, Stamp, VersionVector};
+use rumour_crdt::{Entry, Hlc, Stamp, UNPATCHED_BYTES, VersionVector};
 use rumour_transport::{NodeId, codec};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -229,9 +229,13 @@ fn merge_with(
             let is_continued = evicts
                 && entry.contents().is_some()
                 && replica.store.epoch_of(&key) == Some(entry.stamp().time);
+            let may_have_patches = entry.payload_bytes() > UNPATCHED_BYTES;
             match replica.apply(&key, entry, Delivery::BySync(sender)) {
                 Some(Applied::Merged(merged)) if merged.changed => {
                     taken.changed += 1;
+                    if may_have_patches {
+                        replica.apply_kept_patch(&key);
+                    }
                     if is_continued && !replica.is_filling() {
                         forward(&key);
                     }

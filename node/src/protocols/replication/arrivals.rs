@@ -60,8 +60,8 @@ impl<K: Ord, T: Default> Locks<K, T> {
     }
 }
 
-/// Declines a new peer's requests for large collections, and returns the other `wanted` keys. The peer's fill copies
-/// each collection from one near owner, and sync then adds the elements that were written meanwhile.
+/// Declines a new peer's requests for large keys, and returns the other `wanted` keys. The peer's fill copies each
+/// from one near owner. The peer keeps a string's patches meanwhile, and sync adds a collection's new elements.
 pub(super) fn leave_to_fill(
     replica: &Replica,
     queue: &PeerQueue,
@@ -74,9 +74,7 @@ pub(super) fn leave_to_fill(
     // Sync delivers neither evicted nor foreign keys.
     if ack.progress.caught_up.is_none() && !store.has_evicted_keys() {
         let is_copied = |key: &[u8]| {
-            !store.slots.is_foreign(key)
-                && store.message_bytes_at(store.position(key)) >= LARGE_ENTRY_BYTES
-                && store.peek(key, replica.clock.due_ms(), |entry| entry.contents().is_some()) == Some(true)
+            !store.slots.is_foreign(key) && store.message_bytes_at(store.position(key)) >= LARGE_ENTRY_BYTES
         };
         wanted.retain(|key| !(is_copied(key) && queue.outbox.lock().omit_wanted(link, key)));
     }

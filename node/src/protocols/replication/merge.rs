@@ -366,7 +366,9 @@ impl<'a> Merger<'a> {
         if entry.is_patch() {
             self.merge_patch(key, &entry, due_ms);
         } else if !self.merge_as_of(key, entry, self.sender.read, due_ms) {
-            self.want(key, false);
+            self.want(key);
+        } else if self.is_new_node {
+            self.replica.apply_kept_patch(key);
         }
     }
 
@@ -390,15 +392,18 @@ impl<'a> Merger<'a> {
         } else if let Some(entry) = held.and_then(|held| self.rebuild(&held, patch)) {
             self.merge_as_of(key, entry, read, due_ms);
         } else {
-            self.want(key, true);
+            if self.is_new_node {
+                self.replica.handed.keep_patch(key, patch);
+            }
+            self.want(key);
         }
     }
 
-    /// Asks for a whole key. The sender may [leave a collection to the fill](super::arrivals::leave_to_fill), unless
+    /// Asks for a whole key. The sender may [leave a large one to the fill](super::arrivals::leave_to_fill), unless
     /// it is awaited or part of a unit. Otherwise the fill leaves the key to the sender.
-    fn want(&mut self, key: &[u8], is_string: bool) {
+    fn want(&mut self, key: &[u8]) {
         let replica = self.replica;
-        let is_expected = is_string || self.flags.has(Flags::AWAITED) || self.flags.has(Flags::UNITS);
+        let is_expected = self.flags.has(Flags::AWAITED) || self.flags.has(Flags::UNITS);
         if self.wanted.insert(Bytes::copy_from_slice(key)) && is_expected && self.is_new_node {
             replica.handed.note_requested(replica.store.position(key), key);
         }

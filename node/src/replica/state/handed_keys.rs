@@ -4,14 +4,15 @@
 //! A large key that changes constantly differs in every sync session. Without this record, a node could never
 //! conclude that it has all of a peer's data.
 //!
-//! Also tracks the keys that a new node has requested whole from their writers, so that its fill need not copy them.
+//! Also tracks the keys that a new node has requested whole from their writers, so that its fill need not copy them,
+//! and keeps the patches that reach such a node before their strings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
 use rumour_crdt::reconcile::Position;
-use rumour_crdt::{ActorId, Hlc};
+use rumour_crdt::{ActorId, Entry, Hlc};
 
 use crate::base::lock_order::Mutex;
 
@@ -19,6 +20,8 @@ use crate::base::lock_order::Mutex;
 const LIMIT: usize = 65_536;
 /// Maximum number of requested keys that are tracked.
 const REQUESTED_LIMIT: usize = 1024;
+/// Maximum size of all kept patches. A string whose patches do not fit is copied from its writer.
+const PATCH_BYTES_LIMIT: usize = 8 << 20;
 /// Maximum delay between a peer announcing a handover and queueing the key. Anything that the peer reads
 /// later contains the whole key.
 const QUEUED_WITHIN_MS: u64 = 100;
@@ -30,6 +33,17 @@ pub(crate) struct HandedKeys {
     requested: Mutex<BTreeMap<Position, Bytes>>,
     /// The entries that were handed over during the join or in a former slot, and have not arrived yet.
     awaited: Mutex<BTreeSet<Position>>,
+    patches: Mutex<KeptPatches>,
+}
+
+#[derive(Debug, Default)]
+struct KeptPatches {
+    by_key: BTreeMap<Bytes, Vec<Entry>>,
+    bytes: usize,
+}
+
+fn kept_bytes(key: &[u8], patch: &Entry) -> usize {
+    key.len() + size_of::<Entry>() + patch.payload_bytes()
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -82,6 +96,26 @@ impl HandedKeys {
         self.requested.lock().remove(&at);
     }
 
+    /// Keeps a patch whose string has not arrived yet, if there is room.
+    pub(crate) fn keep_patch(&self, key: &[u8], patch: &Entry) {
+        let mut kept = self.patches.lock();
+        let bytes = kept.bytes + kept_bytes(key, patch);
+        if bytes <= PATCH_BYTES_LIMIT {
+            kept.bytes = bytes;
+            // The joined patch has a buffer of its own, whereas `patch` may share that of its frame.
+            kept.by_key.entry(Bytes::copy_from_slice(key)).or_default().extend(Entry::join_patches([patch]));
+        }
+    }
+
+    /// Removes the kept patches of a key, and returns them as one.
+    pub(crate) fn take_patch(&self, key: &[u8]) -> Option<Entry> {
+        let mut kept = self.patches.lock();
+        let patches = kept.by_key.remove(key)?;
+        kept.bytes -= patches.iter().map(|patch| kept_bytes(key, patch)).sum::<usize>();
+        drop(kept);
+        Entry::join_patches(&patches)
+    }
+
     pub(super) fn add_awaited(&self, positions: impl Iterator<Item = Position>) {
         self.awaited.lock().extend(positions);
     }
@@ -102,6 +136,7 @@ impl HandedKeys {
     /// Forgets all keys but the awaited ones. Called once this node holds all data that it should.
     pub(crate) fn clear(&self) {
         self.requested.lock().clear();
+        *self.patches.lock() = KeptPatches::default();
         if self.any.swap(false, Relaxed) {
             self.keys.lock().clear();
         }

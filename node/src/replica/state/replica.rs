@@ -35,7 +35,7 @@ use crate::replica::source::{AttachedSource, journal};
 use crate::replica::state::handed_keys::HandedKeys;
 use crate::replica::state::limits::WriteLimits;
 use crate::replica::state::removal::Removals;
-use crate::replica::store::{Applied, Delivery, Store};
+use crate::replica::store::{Applied, Delivery, EntrySender, Store};
 use crate::replica::tracking::TrackedKeys;
 use crate::replica::tracking::subscriptions::Subscriptions;
 use crate::replica::waiters::Waiters;
@@ -295,6 +295,16 @@ impl Replica {
         self.handed.add_awaited(
             at.into_iter().filter(|at| is_joining || self.store.slots.is_former(at.slot.into())),
         );
+    }
+
+    /// Brings a string that has just arrived up to date with the patches that have overtaken it.
+    pub(crate) fn apply_kept_patch(&self, key: &[u8]) {
+        let Some(patch) = self.handed.take_patch(key) else { return };
+        let held = self.store.copy(key, self.clock.due_ms(), Bytes::copy_from_slice);
+        if let Some(entry) = held.and_then(|held| held.patched(&patch)) {
+            let Stamp { actor, time: read, .. } = patch.newest();
+            self.apply(key, entry, Delivery::ByReplication(EntrySender { actor, read }));
+        }
     }
 
     /// Records that replication has delivered a peer's whole state of a key, as of time `read` on the peer's

@@ -101,9 +101,7 @@ impl Run<'_> {
         let fixed = RECONNECTION_BYTES * (cluster.len() as u64 - 1) + EDIT_BYTES * missed_edits;
         // A successor must fetch the other owners' writes within seconds, so it cannot wait for a slow log.
         let takeover = if plan.has_takeovers() { missing * (cluster.owners() as u64 - 1) } else { 0 };
-        // A starting node can receive a busy large key both from its writer and by sync.
-        let repeated = if plan.starts_empty() { plan.large_key_bytes } else { 0 };
-        let allowed = missing * REPAIR_PERCENT / 100 + fixed + takeover + repeated;
+        let allowed = missing * REPAIR_PERCENT / 100 + fixed + takeover;
         self.bound("repair traffic is bounded by what was missing", "repair_bytes", repair, allowed);
         if plan.starts_empty() && near.len() > 1 && cluster.owners() == cluster.len() {
             let crossed = from_far.saturating_sub(usual);

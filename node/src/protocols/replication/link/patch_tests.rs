@@ -8,6 +8,7 @@ use rumour_crdt::UNPATCHED_BYTES;
 use super::testing::{Wire, carry};
 use crate::engine::testing::engines;
 use crate::engine::{Condition, SetOptions};
+use crate::protocols::replication::LARGE_ENTRY_BYTES;
 use crate::replica::Replica;
 
 const KEY: &[u8] = b"large";
@@ -90,13 +91,37 @@ async fn patch_that_has_waited_is_sent_over_a_new_link() {
 fn peer_without_the_base_receives_the_value_once() {
     let [a, b] = engines();
     let here = a.engine();
-    here.set_plain(KEY, vec![7; LARGE_BYTES]);
+    // A larger value would be left to the fill, because the peer is new.
+    let bytes = LARGE_ENTRY_BYTES - 1_000;
+    here.set_plain(KEY, vec![7; bytes]);
     let mut wire = Wire::connect(&a, &b);
     for at_ms in 2_000_000..2_005_000 {
         assert_eq!(here.expire_at(KEY, Some(at_ms)), Ok(true));
     }
-    assert!(wire.carry().0 < 2 * LARGE_BYTES);
+    assert!(wire.carry().0 < 2 * bytes);
     assert_eq!(a.export(), b.export());
+}
+
+#[test]
+fn new_peer_applies_the_patches_that_have_overtaken_another_owners_copy() {
+    let [writer, source, new] = engines();
+    share(&writer, &source, LARGE_BYTES);
+    let mut log = Wire::connect(&writer, &new);
+    let mut value = vec![7; LARGE_BYTES];
+    let mut edit = || {
+        value.push(1);
+        let options = SetOptions { condition: Condition::IfPresent, ..SetOptions::default() };
+        assert_eq!(writer.engine().set(KEY, value.clone().into(), options), Ok(true));
+        assert!(log.carry().0 < PATCH_BYTES_MAX);
+    };
+    (0..3).for_each(|_| edit());
+
+    let mut copy = Wire::connect(&source, &new);
+    assert!(source.fanout.enqueue_for(&new.node, &KEY.into(), None));
+    copy.carry();
+    assert_eq!(writer.export(), new.export());
+    edit();
+    assert_eq!(writer.export(), new.export());
 }
 
 #[test]
