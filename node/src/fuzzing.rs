@@ -114,6 +114,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<eviction::HotKeysRequest>(),
     rpc::<locks::RaftRequest>(),
     rpc::<locks::GroupRequest>(),
+    rpc::<locks::RelayedRequest>(),
     rpc::<forwarding::AwaitReplication>(),
     rpc::<reads::PositionsRequest>(),
     rpc::<reads::Prompt>(),

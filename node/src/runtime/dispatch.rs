@@ -33,7 +33,7 @@ use crate::protocols::invalidation::Invalidated;
 use crate::protocols::invalidation::flush::ConfirmFlush;
 use crate::protocols::libraries::{LibraryChange, LibraryExchange};
 use crate::protocols::loading::LoadRequest;
-use crate::protocols::locks::{GroupRequest, RaftRequest};
+use crate::protocols::locks::{GroupRequest, RaftRequest, RelayedRequest};
 #[cfg(feature = "scripts")]
 use crate::protocols::long_scripts::Kill;
 use crate::protocols::peers::{Incoming, Probe, Rpc, Serve};
@@ -128,6 +128,7 @@ impl Runtime {
             ReadHints::KIND => request.serve::<ReadHints>(&services.eviction).await,
             HotKeysRequest::KIND => request.serve::<HotKeysRequest>(&services.eviction).await,
             RaftRequest::KIND => request.serve::<RaftRequest>(&services.locks).await,
+            RelayedRequest::KIND => request.serve::<RelayedRequest>(&services.locks).await,
             GroupRequest::KIND => request.serve::<GroupRequest>(&services.locks).await,
             Execute::KIND => Ok(self.count_reply(request.serve::<Execute>(self).await?)),
             AwaitDelivery::KIND => request.serve::<AwaitDelivery>(&services.forwarding).await,

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::messages::{Ask, Reply};
-use super::raft::time_for;
 use super::{LockService, PATIENCE, TICK, after};
 use crate::cluster::lock_group::client::Standing;
 use crate::cluster::lock_group::command::{
@@ -173,7 +172,7 @@ impl LockService {
         let request = Acquire { may_wait: Instant::now() < waits_until, ..request };
         let (number, outcome) = self.submit(|number| Operation::Acquire(number, request))?;
         let claim = LockClaim { service: self.clone(), number };
-        let deadline = match self.outcome(number, outcome, deadline).await? {
+        let deadline = match self.outcome(number, outcome, deadline, false).await? {
             Outcome::Held(_) => tries_until.max(deadline),
             Outcome::Waiting => waits_until,
             Outcome::Deadlock(cycle) => return Err(LockError::Deadlock { cycle }),
@@ -200,9 +199,7 @@ impl LockService {
             }
             let leader = self.find_leader().await;
             let after = if known.0 == leader.group { known.1 } else { 0 };
-            if let Ok(Reply::Grants(grants)) =
-                self.call_leader(leader, Ask::Poll { after }, time_for(0)).await
-            {
+            if let Ok(Reply::Grants(grants)) = self.call_leader(leader, Ask::Poll { after }).await {
                 let mut client = self.client.lock();
                 for (number, token) in grants {
                     client.handle_grant(number, token);

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
-use super::raft::{Voter, time_for};
-use super::{LockService, PATIENCE, TICK};
+use super::raft::Voter;
+use super::{ASK_TIMEOUT, LockService, PATIENCE, TICK};
 use crate::cluster::configuration::GroupView;
 use crate::cluster::lock_group::command::Command;
 use crate::cluster::lock_group::voters::{self, Followers, Step};
@@ -38,11 +38,8 @@ impl LockService {
                 (image.parts.get(index)?.clone(), image.parts.len())
             }
         };
-        let within = time_for(part.len());
-        timeout(within, leader.write(Command::Import { origin: record.origin, index, count, part }))
-            .await
-            .ok()?
-            .ok()?;
+        let import = Command::Import { origin: record.origin, index, count, part };
+        self.progress.during(leader.write(import)).await.ok()?;
         self.progress.note();
         Some(())
     }
@@ -113,7 +110,7 @@ impl LockService {
         if let Some(leases) = leases.filter(|leases| !leases.is_empty()) {
             // Leases that are still due are proposed again.
             let _ =
-                timeout(time_for(0), leader.write(Command::Expire { leases, now_us: self.now_us() })).await;
+                timeout(ASK_TIMEOUT, leader.write(Command::Expire { leases, now_us: self.now_us() })).await;
         }
     }
 }

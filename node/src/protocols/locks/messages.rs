@@ -1,6 +1,7 @@
 //! The requests that any node sends to the voters of the group.
 
 use bytes::Bytes;
+use rumour_transport::{NodeId, PeerInfo};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::lock_group::command::{Answer, Applied, Batch, Query};
@@ -23,6 +24,34 @@ impl Rpc for GroupRequest {
     // Only nodes of this cluster know the group's number. `Ask::Found` has its own check.
     const MEMBERS_ONLY: bool = false;
     type Reply = Reply;
+}
+
+/// A request for the leader that goes through a voter, because its sender cannot reach the leader.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RelayedRequest {
+    pub(super) sender: Sender,
+    pub(super) group: u64,
+    pub(super) ask: Ask,
+}
+
+impl Rpc for RelayedRequest {
+    const KIND: u8 = 39;
+    const SINCE: u16 = VERSION_6 + 1;
+    const MEMBERS_ONLY: bool = false;
+    type Reply = Reply;
+}
+
+/// The node on whose behalf a request is answered.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Sender {
+    pub(super) node: NodeId,
+    pub(super) incarnation: u64,
+}
+
+impl From<&PeerInfo> for Sender {
+    fn from(peer: &PeerInfo) -> Self {
+        Self { node: peer.node.clone(), incarnation: peer.incarnation }
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -26,6 +26,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::base::lock_order::Mutex;
+use crate::base::timeouts::LAG_LIMIT;
 use crate::cluster::configuration::GroupView;
 use crate::cluster::lock_group::attendance::Attendance;
 use crate::cluster::lock_group::client::Client;
@@ -33,8 +34,8 @@ use crate::cluster::placement::GroupRecord;
 use crate::protocols::peers::{PeerError, Peers, Rpc};
 use crate::replica::report::events::Event;
 pub(crate) use claims::{LockClaim, WantedLock};
-pub(crate) use messages::GroupRequest;
-use messages::{Ask, Reply};
+use messages::{Ask, Probed, Reply, Sender};
+pub(crate) use messages::{GroupRequest, RelayedRequest};
 pub(crate) use raft::RaftRequest;
 use raft::{CommitProgress, Failure};
 pub(crate) use requests::PATIENCE;
@@ -42,6 +43,12 @@ use seat::Seat;
 
 /// The interval at which a node looks after the group.
 const TICK: Duration = Duration::from_millis(100);
+/// The timeout of a small request.
+const ASK_TIMEOUT: Duration = LAG_LIMIT.saturating_mul(6);
+/// The longest time for which a request waits for a node that keeps answering probes.
+const TRANSFER_LIMIT: Duration = Duration::from_secs(600);
+/// The interval of those probes.
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum number of applied entries that a voter keeps for followers that lag.
 const LOG_ENTRIES_LIMIT: usize = 20_000;
 /// The maximum number of reads in flight, which leaves streams for the cache's own requests.
@@ -82,6 +89,18 @@ pub(crate) struct LockService {
 struct Target {
     group: u64,
     node: u64,
+    /// Whether the voter passes requests on to its leader.
+    is_relay: bool,
+}
+
+impl Target {
+    fn voter(group: u64, node: u64) -> Self {
+        Self { group, node, is_relay: false }
+    }
+
+    fn relay(group: u64, node: u64) -> Self {
+        Self { group, node, is_relay: true }
+    }
 }
 
 impl LockService {
@@ -134,6 +153,7 @@ impl LockService {
             self.peers.spawn(self.clone().group_loop());
             self.peers.spawn(self.clone().send_loop());
             self.peers.spawn(self.clone().poll_loop());
+            self.peers.spawn(self.clone().relay_loop());
         }
         let before = before.filter(|before| before.series == record.series)?;
         let generation = record.generation;
@@ -206,17 +226,13 @@ impl LockService {
         within: Duration,
     ) -> BoxFuture<'_, Result<Reply, Failure>> {
         Box::pin(async move {
+            let sender = Sender::from(&self.peers.me);
             let reply = if to.node == self.me() {
-                timeout(within, self.answer(&self.peers.me, to.group, ask))
-                    .await
-                    .map_err(|_| Failure::Unknown)?
+                timeout(within, self.answer(&sender, to.group, ask)).await.unwrap_or(Reply::Unknown)
+            } else if to.is_relay {
+                self.send(to.node, RelayedRequest { sender, group: to.group, ask }, within).await
             } else {
-                let peer = self.peers.by_incarnation(to.node).ok_or(Failure::NotExecuted)?;
-                let reply = GroupRequest { group: to.group, to: to.node, ask }.send(&peer, within).await;
-                reply.map_err(|error| match error {
-                    PeerError::Request(error) if !error.may_have_run() => Failure::NotExecuted,
-                    _ => Failure::Unknown,
-                })?
+                self.send(to.node, GroupRequest { group: to.group, to: to.node, ask }, within).await
             };
             match reply {
                 Reply::Refused => Err(Failure::NotExecuted),
@@ -224,6 +240,41 @@ impl LockService {
                 reply => Ok(reply),
             }
         })
+    }
+
+    async fn send(&self, to: u64, request: impl Rpc<Reply = Reply>, within: Duration) -> Reply {
+        let Some(peer) = self.peers.by_incarnation(to) else { return Reply::Refused };
+        request.send(&peer, within).await.unwrap_or_else(|error| match error {
+            PeerError::Request(error) if !error.may_have_run() => Reply::Refused,
+            PeerError::Unsupported(_) => Reply::Refused,
+            _ => Reply::Unknown,
+        })
+    }
+
+    /// Sends a request that may take long to cross the links. It fails once a probe of the node finds no state that
+    /// `is_expected`.
+    async fn call_while(
+        self: &Arc<Self>,
+        to: Target,
+        ask: Ask,
+        is_expected: fn(Probed) -> bool,
+    ) -> Result<Reply, Failure> {
+        let probes = async {
+            sleep(PROBE_INTERVAL).await;
+            while self.probe(to).await.is_some_and(is_expected) {
+                sleep(PROBE_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            reply = self.call(to, ask, TRANSFER_LIMIT) => reply,
+            () = probes => Err(Failure::Unknown),
+        }
+    }
+
+    async fn probe(self: &Arc<Self>, voter: Target) -> Option<Probed> {
+        let Ok(Reply::Probed(probed)) = self.call(voter, Ask::Probe, ASK_TIMEOUT).await else { return None };
+        Some(probed)
     }
 }
 

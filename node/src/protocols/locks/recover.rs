@@ -1,17 +1,19 @@
 //! Ends a generation that cannot commit, and passes its state to the next.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::join_all;
-use tokio::time::{Instant, timeout};
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::messages::{Ask, Probed, Reply};
-use super::raft::{Voter, time_for};
-use super::{LockService, PATIENCE, TICK, Target};
+use super::raft::Voter;
+use super::{LockService, PATIENCE, PROBE_INTERVAL, TICK, Target};
 use crate::cluster::configuration::GroupView;
-use crate::cluster::lock_group::command::REQUEST_BYTES_LIMIT;
 use crate::cluster::lock_group::recovery::{self, Sealed};
 use crate::cluster::lock_group::{Image, LockError, voters};
 use crate::cluster::placement::{GroupRecord, HeritageId, VOTERS_LIMIT};
@@ -22,7 +24,6 @@ pub(super) const LEADERLESS_LIMIT: Duration = Duration::from_secs(10);
 const ELECTION_GRACE: Duration = Duration::from_secs(3);
 /// The delay between the members that start a recovery, so that their proposals rarely collide.
 const COORDINATOR_DELAY: Duration = Duration::from_millis(500);
-const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a reset may take. The command line waits five seconds for the admin port.
 const RESET_LIMIT: Duration = Duration::from_secs(4);
 
@@ -72,10 +73,42 @@ impl LockService {
         }
     }
 
+    /// Notes progress while the leader serves the other voters, although this node does not hear from it.
+    pub(super) async fn relay_loop(self: Arc<Self>) {
+        let mut records = self.record.subscribe();
+        while records.wait_for(Option::is_some).await.map(drop).is_ok() {
+            sleep(PROBE_INTERVAL).await;
+            let Some(record) = self.record() else { continue };
+            if self.progress.age() >= 2 * PROBE_INTERVAL {
+                let probes = self.relays(&record).into_iter().map(|relay| self.probe(relay));
+                if FuturesUnordered::from_iter(probes).any(|it| ready(it == Some(Probed::Leads))).await {
+                    self.progress.note();
+                }
+            }
+            if self.known_leader().is_some_and(|known| known.is_relay) {
+                self.leave_relay(&record).await;
+            }
+        }
+    }
+
+    /// Sends later requests straight to the leader, if it can be reached again.
+    async fn leave_relay(self: &Arc<Self>, record: &GroupRecord) {
+        let voters =
+            Vec::from_iter(record.all_voters().map(|voter| Target::voter(record.id, voter.incarnation)));
+        let probes = voters
+            .into_iter()
+            .map(|voter| async move { (self.probe(voter).await == Some(Probed::Leads)).then_some(voter) });
+        let mut leaders = FuturesUnordered::from_iter(probes).filter_map(ready);
+        // A link that is still broken must not delay the next probe of the relays.
+        if let Ok(Some(leader)) = timeout(PROBE_INTERVAL, leaders.next()).await {
+            *self.leader.lock() = Some(leader);
+        }
+    }
+
     async fn probe_voters(self: &Arc<Self>, record: &GroupRecord, view: &GroupView) -> BTreeMap<u64, Probed> {
         let voters =
             record.all_voters().map(|voter| voter.incarnation).filter(|voter| !view.dead.contains(voter));
-        let probe = |node| async move { Some((node, self.probe(Target { group: record.id, node }).await?)) };
+        let probe = |node| async move { Some((node, self.probe(Target::voter(record.id, node)).await?)) };
         join_all(Vec::from_iter(voters.map(probe))).await.into_iter().flatten().collect()
     }
 
@@ -86,7 +119,7 @@ impl LockService {
         voters: &BTreeSet<u64>,
     ) -> BTreeMap<u64, Sealed> {
         let seal = |node| async move {
-            let voter = Target { group: record.id, node };
+            let voter = Target::voter(record.id, node);
             let ask = Ask::Seal { recoveries: view.recoveries };
             let Ok(Reply::Sealed(report)) = self.call(voter, ask, PATIENCE).await else { return None };
             Some((node, report))
@@ -129,7 +162,7 @@ impl LockService {
             if !is_needed(&self.seat.lock().heritage) {
                 return;
             }
-            if let Some(image) = self.fetch_heritage(Target { group: record.id, node }, id).await {
+            if let Some(image) = self.fetch_heritage(Target::voter(record.id, node), id).await {
                 let mut seat = self.seat.lock();
                 if is_needed(&seat.heritage) {
                     seat.heritage = Some((id, image));
@@ -142,10 +175,8 @@ impl LockService {
         let mut image = Image::default();
         loop {
             let ask = Ask::Heritage { id, index: image.parts.len() };
-            let Ok(Reply::Part(part, count)) = self.call(from, ask, time_for(REQUEST_BYTES_LIMIT / 4)).await
-            else {
-                return None;
-            };
+            let reply = self.progress.during(self.call_while(from, ask, |_| true)).await;
+            let Ok(Reply::Part(part, count)) = reply else { return None };
             self.progress.note();
             image.parts.push(part);
             if image.parts.len() >= count {

@@ -42,9 +42,10 @@ impl LockService {
         let is_silent = |node: &&Share| {
             !view.present.contains(&node.incarnation) && !view.dead.contains(&node.incarnation)
         };
-        let leader = voter
-            .as_ref()
-            .map_or_else(|| self.known_leader().map(|leader| leader.node), |voter| voter.leader());
+        let leader = voter.as_ref().map_or_else(
+            || self.known_leader().filter(|it| !it.is_relay).map(|it| it.node),
+            |voter| voter.leader(),
+        );
         let leader =
             record.all_voters().find(|node| Some(node.incarnation) == leader && self.progress.is_recent());
         let quarantine_ms = with_margin(self.peers.replica.cluster.lock().longest_lease_ms());

@@ -6,11 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::select_all;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::messages::{Ask, Probed, Reply};
-use super::raft::{Failure, time_for};
-use super::{LockService, TICK, Target};
+use super::raft::Failure;
+use super::{ASK_TIMEOUT, LockService, PROBE_INTERVAL, TICK, TRANSFER_LIMIT, Target};
 use crate::base::timeouts::SLOW_REPLY_TIMEOUT;
 use crate::cluster::configuration::TooFewMembers;
 use crate::cluster::lock_group::client::InFlight;
@@ -25,6 +25,8 @@ use crate::cluster::placement::GroupRecord;
 pub(crate) const PATIENCE: Duration = SLOW_REPLY_TIMEOUT;
 /// The first and the longest pause between attempts to reach a leader.
 const RETRY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(200));
+/// How long the search for a direct way to the leader goes on after it has found a relay.
+const RELAY_DELAY: Duration = Duration::from_millis(500);
 
 /// Removes an operation from the queue when its caller stops waiting. Without a leader, nothing else would.
 struct Withdrawal<'a> {
@@ -49,6 +51,30 @@ impl LockService {
             biased;
             done = timeout_at(deadline, work) => done.map_err(|_| LockError::NoQuorum),
             () = self.peers.stop.cancelled() => Err(LockError::Closed),
+        }
+    }
+
+    /// Like [`until`](Self::until). If `work` `carries_values`, which may take any time to cross the links, it goes on
+    /// for as long as the leader confirms that it leads.
+    async fn while_led<T>(
+        self: &Arc<Self>,
+        deadline: Instant,
+        carries_values: bool,
+        work: impl Future<Output = T>,
+    ) -> Result<T, LockError> {
+        let leaderless = async {
+            sleep_until(deadline).await;
+            while carries_values
+                && let Some(leader) = self.known_leader()
+                && self.probe(leader).await == Some(Probed::Leads)
+            {
+                sleep(PROBE_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            done = self.until(deadline + TRANSFER_LIMIT, work) => done,
+            () = leaderless => Err(LockError::NoQuorum),
         }
     }
 
@@ -100,11 +126,11 @@ impl LockService {
         let member = view.live_members().next().filter(|_| !view.is_member(view.me));
         if let Some(node) = member.map(|member| member.incarnation) {
             // The caller asks again until the group exists.
-            let _ = self.call(Target { group: 0, node }, Ask::Found, time_for(0)).await;
+            let _ = self.call(Target::voter(0, node), Ask::Found, ASK_TIMEOUT).await;
         }
     }
 
-    /// Returns the leader. Waits for as long as no voter claims to be one.
+    /// Returns the leader, or else a voter that reaches it. Waits for as long as no voter claims to be one.
     pub(super) async fn find_leader(self: &Arc<Self>) -> Target {
         if let Some(leader) = self.known_leader() {
             return leader;
@@ -118,9 +144,10 @@ impl LockService {
             let record = records.borrow_and_update().clone();
             let search = async {
                 let Some(record) = &record else { return std::future::pending().await };
-                let voters =
-                    record.all_voters().map(|voter| Target { group: record.id, node: voter.incarnation });
-                select_all(Vec::from_iter(voters.map(|voter| Box::pin(self.until_leads(voter))))).await.0
+                let voters = record.all_voters().map(|voter| Target::voter(record.id, voter.incarnation));
+                let relays = self.relays(record);
+                let searches = voters.chain(relays).map(|target| Box::pin(self.until_leads(target)));
+                select_all(Vec::from_iter(searches)).await.0
             };
             tokio::select! {
                 biased;
@@ -135,40 +162,27 @@ impl LockService {
         self.leader.lock().filter(|leader| leader.group == group)
     }
 
-    async fn until_leads(self: &Arc<Self>, voter: Target) -> Target {
+    /// Returns the other voters as ways to the leader.
+    pub(super) fn relays(&self, record: &GroupRecord) -> Vec<Target> {
+        let others = record.all_voters().map(|voter| voter.incarnation).filter(|node| *node != self.me());
+        others.map(|node| Target::relay(record.id, node)).collect()
+    }
+
+    async fn until_leads(self: &Arc<Self>, target: Target) -> Target {
         let mut pause = RETRY.0;
-        while self.probe(voter).await != Some(Probed::Leads) {
+        while self.probe(target).await != Some(Probed::Leads) {
             sleep(pause).await;
             pause = (pause + pause / 4).min(RETRY.1);
         }
-        voter
-    }
-
-    /// Completes when `leader` no longer confirms that it leads. A large batch has a long timeout, and would
-    /// otherwise hold up this node's renewals long after a new leader is elected.
-    async fn until_deposed(self: &Arc<Self>, leader: Target) {
-        loop {
-            sleep(5 * TICK).await;
-            if self.probe(leader).await != Some(Probed::Leads) {
-                self.leader.lock().take_if(|known| *known == leader);
-                return;
-            }
+        if target.is_relay {
+            sleep(RELAY_DELAY).await;
         }
+        target
     }
 
-    pub(super) async fn probe(self: &Arc<Self>, voter: Target) -> Option<Probed> {
-        let Ok(Reply::Probed(probed)) = self.call(voter, Ask::Probe, time_for(0)).await else { return None };
-        Some(probed)
-    }
-
-    /// Sends a request to the leader. After a failure, the leader is searched for again.
-    pub(super) async fn call_leader(
-        self: &Arc<Self>,
-        leader: Target,
-        ask: Ask,
-        within: Duration,
-    ) -> Result<Reply, Failure> {
-        let reply = self.call(leader, ask, within).await;
+    /// Sends a request to the leader, and waits for as long as that leads. After a failure, it is searched for again.
+    pub(super) async fn call_leader(self: &Arc<Self>, leader: Target, ask: Ask) -> Result<Reply, Failure> {
+        let reply = self.call_while(leader, ask, |probed| probed == Probed::Leads).await;
         if reply.is_err() {
             self.leader.lock().take_if(|known| *known == leader);
             sleep(RETRY.0).await;
@@ -194,7 +208,7 @@ impl LockService {
             let leader = self.find_leader().await;
             let Some(number) = session else {
                 if let Ok(Reply::Applied(Applied::Session(number))) =
-                    self.call_leader(leader, Ask::Open, time_for(0)).await
+                    self.call_leader(leader, Ask::Open).await
                 {
                     session = Some(number);
                 }
@@ -216,13 +230,7 @@ impl LockService {
         loop {
             let sent =
                 Batch { node: self.me(), session, sequence: batch.sequence, operations: batch.operations() };
-            let within = time_for(sent.bytes());
-            let reply = tokio::select! {
-                biased;
-                reply = self.call_leader(leader, Ask::Submit(sent), within) => reply,
-                () = self.until_deposed(leader) => Err(Failure::Unknown),
-            };
-            match reply {
+            match self.call_leader(leader, Ask::Submit(sent)).await {
                 Ok(Reply::Applied(Applied::Outcomes(outcomes))) => {
                     let mut client = self.client.lock();
                     client.finish(batch, outcomes, self.peers.replica.clock.moment());
@@ -270,13 +278,14 @@ impl LockService {
 
     /// Waits for the outcome of a submitted operation, and turns the refusals of all operations into errors.
     pub(super) async fn outcome(
-        &self,
+        self: &Arc<Self>,
         ticket: u64,
         outcome: oneshot::Receiver<Outcome>,
         deadline: Instant,
+        carries_values: bool,
     ) -> Result<Outcome, LockError> {
         let _withdrawn = Withdrawal { service: self, ticket };
-        match self.until(deadline, outcome).await {
+        match self.while_led(deadline, carries_values, outcome).await {
             Ok(Ok(Outcome::Full)) => Err(LockError::Full),
             Ok(Ok(Outcome::Quarantine { remaining_ms })) => {
                 Err(LockError::Quarantine { remaining: Duration::from_millis(remaining_ms) })
@@ -310,7 +319,7 @@ impl LockService {
         }
         let deadline = self.ensure_group(deadline).await?;
         let (ticket, outcome) = self.submit(|_| Operation::Commit(commit))?;
-        Ok(match self.outcome(ticket, outcome, deadline).await? {
+        Ok(match self.outcome(ticket, outcome, deadline, true).await? {
             Outcome::Committed { version, is_contended } => Some((version, is_contended)),
             _ => None,
         })
@@ -354,18 +363,13 @@ impl LockService {
     pub(super) async fn read(self: &Arc<Self>, query: Query, deadline: Instant) -> Result<Answer, LockError> {
         let attempts = async {
             let _permit = self.reads.acquire().await;
-            // The first attempt is short in case the leader has died, and later ones allow for a large reply.
-            let mut within = time_for(0);
             loop {
                 let leader = self.find_leader().await;
-                if let Ok(Reply::Answer(answer)) =
-                    self.call_leader(leader, Ask::Read(query.clone()), within).await
-                {
+                if let Ok(Reply::Answer(answer)) = self.call_leader(leader, Ask::Read(query.clone())).await {
                     return answer;
                 }
-                within = PATIENCE / 2;
             }
         };
-        self.until(deadline, attempts).await
+        self.while_led(deadline, matches!(query, Query::Keys(_)), attempts).await
     }
 }

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::messages::Ask;
-use super::raft::{Voter, time_for};
+use super::raft::Voter;
 use super::{LockService, TICK};
 use crate::cluster::lock_group::Image;
 use crate::cluster::lock_group::recovery::Sealed;
@@ -130,7 +130,7 @@ impl LockService {
             while self.is_needed() {
                 let leader = self.find_leader().await;
                 // The request is repeated, because a new leader has not received it.
-                let _ = self.call_leader(leader, Ask::Retire, time_for(0)).await;
+                let _ = self.call_leader(leader, Ask::Retire).await;
                 sleep(TICK / 4).await;
             }
         };

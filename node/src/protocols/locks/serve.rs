@@ -7,9 +7,9 @@ use std::time::Duration;
 use rumour_transport::{PeerInfo, RequestRefused};
 use tokio::time::timeout;
 
-use super::messages::{Ask, GroupRequest, Probed, Reply};
+use super::messages::{Ask, GroupRequest, Probed, RelayedRequest, Reply, Sender};
 use super::raft::{Failure, RaftRequest, Response, Voter};
-use super::{LockService, PATIENCE};
+use super::{LockService, TRANSFER_LIMIT};
 use crate::cluster::lock_group::command::{Batch, Command, LeaderStamp, Query};
 use crate::protocols::peers::{Serve, unavailable};
 
@@ -19,7 +19,11 @@ const POLL_TIME: Duration = Duration::from_secs(1);
 const RECORD_DELAY: Duration = Duration::from_millis(500);
 
 impl Serve<RaftRequest> for LockService {
-    async fn serve(self: &Arc<Self>, _: &PeerInfo, request: RaftRequest) -> Result<Response, RequestRefused> {
+    async fn serve(
+        self: &Arc<Self>,
+        from: &PeerInfo,
+        request: RaftRequest,
+    ) -> Result<Response, RequestRefused> {
         let RaftRequest { group, to, message } = request;
         let voter = async {
             (to == self.me()).then_some(())?;
@@ -27,7 +31,7 @@ impl Serve<RaftRequest> for LockService {
             // A node that is about to stop must not become a voter again.
             let record = self.record()?;
             (record.includes(to) || !self.retiring.lock().contains(&to)).then_some(())?;
-            self.take_seat(group).await?.handle(message).await
+            self.take_seat(group).await?.handle(&self.peers.sender(from).ok()?, message).await
         };
         voter.await.ok_or_else(|| unavailable("this node takes no part in that generation of the lock group"))
     }
@@ -43,7 +47,25 @@ impl Serve<GroupRequest> for LockService {
         if to != self.me() {
             return Ok(Reply::Refused);
         }
-        Ok(timeout(2 * PATIENCE, self.answer(from, group, ask)).await.unwrap_or(Reply::Unknown))
+        Ok(self.answer(&from.into(), group, ask).await)
+    }
+}
+
+impl Serve<RelayedRequest> for LockService {
+    async fn serve(
+        self: &Arc<Self>,
+        from: &PeerInfo,
+        request: RelayedRequest,
+    ) -> Result<Reply, RequestRefused> {
+        let is_first_hop = from.incarnation == request.sender.incarnation;
+        let leader = self.voter(request.group).and_then(|voter| voter.leader());
+        Ok(match leader {
+            Some(leader) if leader == self.me() => {
+                self.answer(&request.sender, request.group, request.ask).await
+            }
+            Some(leader) if is_first_hop => self.send(leader, request, TRANSFER_LIMIT).await,
+            _ => Reply::Refused,
+        })
     }
 }
 
@@ -55,7 +77,7 @@ impl LockService {
         let _ = timeout(RECORD_DELAY, known).await.map(drop);
     }
 
-    pub(super) async fn answer(&self, from: &PeerInfo, group: u64, ask: Ask) -> Reply {
+    pub(super) async fn answer(&self, from: &Sender, group: u64, ask: Ask) -> Reply {
         let leader = || self.voter(group).filter(|voter| voter.leads() && voter.has_state());
         let reply = async {
             Some(match ask {

@@ -9,8 +9,8 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use super::messages::{Ask, Reply};
-use super::raft::{Voter, time_for};
-use super::{LockService, TICK, Target};
+use super::raft::Voter;
+use super::{ASK_TIMEOUT, LockService, TICK, Target};
 use crate::cluster::lock_group::LeaseRange;
 
 impl LockService {
@@ -50,10 +50,10 @@ impl LockService {
 
     /// Adopts the timers of `node` where they end earlier. Returns `None` unless it has answered for all of them.
     async fn learn_timers(self: &Arc<Self>, voter: &Voter, node: u64, range: LeaseRange) -> Option<()> {
-        let from = Target { group: voter.group, node };
+        let from = Target::voter(voter.group, node);
         let mut rest = Some(range);
         while let Some(range) = rest {
-            let Ok(Reply::Timers(readings)) = self.call(from, Ask::Timers(range), time_for(0)).await else {
+            let Ok(Reply::Timers(readings)) = self.call(from, Ask::Timers(range), ASK_TIMEOUT).await else {
                 return None;
             };
             voter.change_timers(|state, now_ms| state.adopt(&readings, now_ms))?;

@@ -263,7 +263,7 @@ impl Runtime {
 
     /// Drops the slots that this node no longer owns, once it has synced all their data to the new owners.
     fn release_slots(self: &Arc<Self>) {
-        let released = self.replica.cluster.lock().release_slots();
+        let released = self.replica.cluster.lock().release_slots(Instant::now());
         match released {
             SlotRelease::NotNow => {}
             SlotRelease::Done { keeps_copies } => {

@@ -7,6 +7,7 @@ mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +19,9 @@ use openraft::type_config::alias::{StoredMembershipOf, VoteOf};
 use openraft::{
     ChangeMembers, Config, EmptyNode, Precondition, Raft, RaftMetrics, ReadPolicy, Snapshot, SnapshotPolicy,
 };
+use rumour_transport::Peer;
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::base::lock_order::Mutex;
@@ -27,7 +29,7 @@ use crate::cluster::lock_group::command::{Applied, Command};
 use crate::cluster::lock_group::recovery::Sealed;
 use crate::cluster::lock_group::{Image, Machine, STATE_BYTES_LIMIT, State};
 use crate::protocols::peers::Peers;
-use network::Link;
+use network::{Link, is_quick};
 use quiet::{Quiet, QuietRuntime};
 use storage::Storage;
 pub(crate) use wire::RaftRequest;
@@ -37,8 +39,7 @@ openraft::declare_raft_types!(pub(super) Types: D = Command, R = Applied, Node =
 
 /// The time between heartbeats. The library sends a voter the next one only after the previous one has returned.
 const HEARTBEAT_MS: u64 = 250;
-/// A follower starts an election once the longer of these times and a random one between them have passed. The
-/// shorter is also the timeout of a vote.
+/// A follower starts an election once the longer of these times and a random one between them have passed.
 const ELECTION_MS: (u64, u64) = (750, 1_000);
 const _: () = assert!(ELECTION_MS.0 >= 3 * HEARTBEAT_MS, "the library advises three heartbeats per timeout");
 const _: () = assert!(2 * ELECTION_MS.1 <= 2_000, "a failover of 3 s must leave time to find the new leader");
@@ -48,13 +49,9 @@ const RESPONSE_AGE: Duration = Duration::from_millis(ELECTION_MS.1);
 const LAG_LIMIT: u64 = 1_000;
 /// The size of the log beyond which all applied entries are purged.
 const LOG_BYTES_LIMIT: usize = 32 << 20;
-/// The slowest transfer that requests allow for.
-const BYTES_PER_MS: usize = 500;
-
-/// Returns how long to wait for the reply to a message of this size.
-pub(super) fn time_for(bytes: usize) -> Duration {
-    Duration::from_millis(1_500 + (bytes / BYTES_PER_MS) as u64)
-}
+/// How long a leader sends nothing after it has lost its majority. The followers that it still reaches would otherwise
+/// refuse to vote for a successor. It covers an election, and a second for the last heartbeat.
+const QUIET_MS: u64 = 3 * ELECTION_MS.1;
 
 /// The time of the last evidence that the group can commit, or is on its way to that.
 #[derive(Debug)]
@@ -67,6 +64,20 @@ impl CommitProgress {
 
     pub(super) fn note(&self) {
         *self.0.lock() = Instant::now();
+    }
+
+    /// Counts the wait for `transfer` as progress. It must end by itself once the other side is gone.
+    pub(super) async fn during<T>(&self, transfer: impl Future<Output = T>) -> T {
+        let mut transfer = pin!(transfer);
+        // A transfer to a dead node fails sooner.
+        let mut wait = 3 * RESPONSE_AGE;
+        loop {
+            if let Ok(done) = timeout(wait, transfer.as_mut()).await {
+                return done;
+            }
+            self.note();
+            wait = RESPONSE_AGE;
+        }
     }
 
     pub(super) fn age(&self) -> Duration {
@@ -96,6 +107,8 @@ pub(super) struct Voter {
     quiet: Quiet,
     /// The number and the parts of the snapshot that is being received.
     incoming: Mutex<(u64, Vec<Bytes>)>,
+    /// When this node last took an append.
+    appended_at: Mutex<Instant>,
     pub(super) stop: CancellationToken,
 }
 
@@ -112,6 +125,7 @@ impl Voter {
             election_timeout_min: ELECTION_MS.0,
             election_timeout_max: ELECTION_MS.1,
             enable_pre_vote: Some(true),
+            quorum_loss_probe_interval: Some(QUIET_MS),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(log_entries.div_ceil(4)),
             max_in_snapshot_log_to_keep: log_entries,
             backoff: Some("50ms 100ms 200ms ...250ms".to_owned()),
@@ -131,7 +145,16 @@ impl Voter {
             stopped.cancelled().await;
             running.shutdown().await
         }));
-        Ok(Self { group, raft, storage, progress: progress.clone(), quiet, incoming: Mutex::default(), stop })
+        Ok(Self {
+            group,
+            raft,
+            storage,
+            progress: progress.clone(),
+            quiet,
+            incoming: Mutex::default(),
+            appended_at: Mutex::new(Instant::now()),
+            stop,
+        })
     }
 
     /// Begins the log. All first voters of a generation do so with the same set.
@@ -235,9 +258,20 @@ impl Voter {
         self.membership().membership().get_joint_config() == std::slice::from_ref(voters)
     }
 
+    /// Waits for `work` until this node has lost its majority. A large entry may take any time to cross a link.
+    async fn while_leading<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let mut work = pin!(work);
+        loop {
+            match timeout(RESPONSE_AGE, work.as_mut()).await {
+                Ok(done) => return Some(done),
+                Err(_) => self.leads().then_some(())?,
+            }
+        }
+    }
+
     /// Appends an entry, and returns its result once it is committed and applied.
     pub(super) async fn write(&self, command: Command) -> Result<Applied, Failure> {
-        match self.raft.client_write(command).await {
+        match self.while_leading(self.raft.client_write(command)).await.ok_or(Failure::Unknown)? {
             Ok(written) => Ok(written.data),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Err(Failure::NotExecuted),
             // Another leader may commit even an entry that this node has discarded.
@@ -248,7 +282,7 @@ impl Voter {
     /// Returns whether the state machine has everything that was committed before the call. This asks a
     /// majority, because a leader that was suspended cannot tell from its own clock that it has been replaced.
     pub(super) async fn confirm_leadership(&self) -> bool {
-        self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_ok()
+        matches!(self.while_leading(self.raft.ensure_linearizable(ReadPolicy::ReadIndex)).await, Some(Ok(_)))
     }
 
     pub(super) async fn transfer_leadership(&self, to: u64) {
@@ -306,7 +340,13 @@ impl Voter {
     }
 
     /// Handles another voter's message. Returns `None` if this node has stopped, or lacks a snapshot's parts.
-    pub(super) async fn handle(&self, message: Message) -> Option<Response> {
+    pub(super) async fn handle(&self, from: &Peer, message: Message) -> Option<Response> {
+        if matches!(message, Message::Append { .. }) {
+            // An append that was slow to arrive would postpone the election that replaces its sender.
+            let is_late = self.appended_at.lock().elapsed() >= RESPONSE_AGE;
+            (!is_late || is_quick(from).await).then_some(())?;
+            *self.appended_at.lock() = Instant::now();
+        }
         self.quiet.run(self.respond(message)).await
     }
 

@@ -1,5 +1,6 @@
 //! Sends the Raft library's messages to the other voters.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,20 +13,20 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
-use openraft::{EmptyNode, EntryPayload, RaftNetworkFactory, RaftNetworkV2};
+use openraft::{EmptyNode, RaftNetworkFactory, RaftNetworkV2};
 use rand::RngExt;
 use rumour_transport::Peer;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::wire::{Append, Candidacy, Message, Meta, RaftRequest, Response, Vote, position};
-use super::{CommitProgress, ELECTION_MS, Types, time_for};
-use crate::base::timeouts::{LAG_LIMIT, STALL_TIMEOUT};
+use super::{CommitProgress, ELECTION_MS, Types};
+use crate::base::lock_order::Mutex;
+use crate::base::timeouts::{LAG_LIMIT, SILENCE_LIMIT, STALL_TIMEOUT};
 use crate::cluster::lock_group::Image;
-use crate::protocols::peers::{Peers, Rpc};
+use crate::protocols::peers::{Peers, Probe, Rpc};
 
-/// How long the receiver may take to install a snapshot.
-const INSTALL_TIMEOUT: Duration = STALL_TIMEOUT;
-/// How long a request without entries may take: the longest supported round trip, and as long again for the peer.
+/// How long a message without data may take: the longest supported round trip, and as long again for the peer. It also
+/// applies to votes, so that a node which could not keep its majority is not elected.
 const HEARTBEAT_TIMEOUT: Duration = LAG_LIMIT.saturating_mul(2);
 const _: () = assert!(
     HEARTBEAT_TIMEOUT.as_millis() < ELECTION_MS.0 as u128,
@@ -42,29 +43,53 @@ pub(super) struct Link {
     group: u64,
     to: u64,
     peer: Option<Peer>,
+    /// The nodes whose latest append, on any of the library's links to them, took longer than a heartbeat may.
+    slow: Arc<Mutex<BTreeSet<u64>>>,
 }
 
 impl Link {
     /// Returns the link that the others are copied from.
     pub(super) fn factory(peers: Arc<Peers>, progress: Arc<CommitProgress>, group: u64) -> Self {
-        Self { peers, progress, group, to: 0, peer: None }
+        Self { peers, progress, group, to: 0, peer: None, slow: Arc::default() }
     }
 
-    async fn send(&mut self, message: Message, timeout: Duration) -> Result<Response, Unreachable<Types>> {
+    fn peer(&mut self) -> Result<&Peer, Unreachable<Types>> {
         self.peer = self.peer.take().filter(Peer::is_open).or_else(|| self.peers.by_incarnation(self.to));
-        let peer = self.peer.as_ref().ok_or_else(|| Unreachable::from_string("the peer is not connected"))?;
+        self.peer.as_ref().ok_or_else(|| Unreachable::from_string("the peer is not connected"))
+    }
+
+    /// Sends a message without data.
+    async fn send(&mut self, message: Message) -> Result<Response, Unreachable<Types>> {
         let request = RaftRequest { group: self.group, to: self.to, message };
-        // No lease depends on the reply to a part, so it may take any time while it makes progress.
-        let response = if matches!(request.message, Message::SnapshotPart { .. }) {
-            Box::pin(request.transfer(peer, timeout)).await
-        } else {
-            request.send(peer, timeout).await
-        };
-        response.map_err(Unreachable::from_string)
+        request.send(self.peer()?, HEARTBEAT_TIMEOUT).await.map_err(Unreachable::from_string)
+    }
+
+    /// Sends a message that may take any time, unless it makes no progress for `stall`.
+    async fn transfer(&mut self, message: Message, stall: Duration) -> Result<Response, Unreachable<Types>> {
+        let request = RaftRequest { group: self.group, to: self.to, message };
+        Box::pin(request.transfer(self.peer()?, stall)).await.map_err(Unreachable::from_string)
+    }
+
+    /// Sends an append, unless the round trip is too long. It would then renew the follower's lease, and now and then
+    /// this node's, which prevents elections but serves few requests.
+    async fn append(&mut self, message: Message, has_entries: bool) -> Result<Response, Unreachable<Types>> {
+        let was_slow = self.slow.lock().contains(&self.to);
+        if was_slow && !is_quick(self.peer()?).await {
+            return Err(Unreachable::from_string("the round trip is too long"));
+        }
+        let began = Instant::now();
+        let response =
+            if has_entries { self.transfer(message, SILENCE_LIMIT).await } else { self.send(message).await };
+        if began.elapsed() >= HEARTBEAT_TIMEOUT {
+            self.slow.lock().insert(self.to);
+        } else if was_slow {
+            self.slow.lock().remove(&self.to);
+        }
+        response
     }
 
     async fn ask_for_vote(&mut self, message: Message) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Ok(self.send(message, time_for(0)).await?.into_vote().ok_or_else(unexpected)?)
+        Ok(self.send(message).await?.into_vote().ok_or_else(unexpected)?)
     }
 
     async fn send_snapshot(
@@ -76,13 +101,12 @@ impl Link {
         let Image { parts, is_partial } = snapshot.snapshot;
         let count = parts.len();
         for (index, part) in parts.into_iter().enumerate() {
-            let timeout = time_for(part.len());
-            self.send(Message::SnapshotPart { transfer, index, part }, timeout).await?;
+            self.transfer(Message::SnapshotPart { transfer, index, part }, SILENCE_LIMIT).await?;
         }
         let vote = Vote::of(vote);
         let meta = Meta::of(&snapshot.meta);
         match self
-            .send(Message::Snapshot { transfer, count, is_partial, vote, meta }, INSTALL_TIMEOUT)
+            .transfer(Message::Snapshot { transfer, count, is_partial, vote, meta }, STALL_TIMEOUT)
             .await?
         {
             Response::Vote(vote) => Ok(SnapshotResponse::new(vote.into_raft())),
@@ -114,6 +138,11 @@ fn without_bare_commits(
     }))
 }
 
+/// Returns whether the round trip to a peer is short enough for one of the two to lead the other.
+pub(super) async fn is_quick(peer: &Peer) -> bool {
+    Probe.send(peer, HEARTBEAT_TIMEOUT).await.is_ok()
+}
+
 impl RaftNetworkFactory<Types> for Link {
     type Network = Self;
 
@@ -130,16 +159,11 @@ impl RaftNetworkV2<Types> for Link {
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
-        // The library suggests its heartbeat interval, which is too short for large entries.
-        let bytes = request.entries.iter().map(|entry| match &entry.payload {
-            EntryPayload::Normal(command) => command.bytes(),
-            _ => 0,
-        });
-        let timeout = if request.entries.is_empty() { HEARTBEAT_TIMEOUT } else { time_for(bytes.sum()) };
+        let has_entries = !request.entries.is_empty();
         let previous = request.prev_log_id;
         let last = request.last_log_id();
         let message = Message::Append { append: Append::of(request), can_commit: self.progress.is_recent() };
-        Ok(self.send(message, timeout).await?.into_append(previous, last).ok_or_else(unexpected)?)
+        Ok(self.append(message, has_entries).await?.into_append(previous, last).ok_or_else(unexpected)?)
     }
 
     fn stream_append<'s, S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static>(
@@ -174,7 +198,7 @@ impl RaftNetworkV2<Types> for Link {
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         let vote = Vote::of(*request.from_leader());
         let last = request.last_log_id().copied().map(position);
-        self.send(Message::Transfer { vote, successor: *request.to_node_id(), last }, time_for(0)).await?;
+        self.send(Message::Transfer { vote, successor: *request.to_node_id(), last }).await?;
         Ok(Ok(()))
     }
 
