@@ -30,7 +30,7 @@ use crate::replica::snapshot::{self, Manifest, Part, SnapshotInfo, envelope};
 use crate::replica::tracking::subscriptions::Poll;
 use crate::runtime::{
     AsksForAll, FiguresRequest, ForgetSeed, Forgotten, Goodbye, Greeting, KeepDialing, PausePops, ReadClock,
-    Settle,
+    ReadTime, Settle,
 };
 
 /// Decodes a message and encodes it again. Returns `None` if the message is invalid.
@@ -41,6 +41,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<Probe>(),
     rpc::<Greeting>(),
     rpc::<ReadClock>(),
+    rpc::<ReadTime>(),
     rpc::<configuration::StopNotice>(),
     rpc::<Goodbye>(),
     rpc::<KeepDialing>(),

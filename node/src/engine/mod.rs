@@ -186,6 +186,16 @@ impl Engine {
         self.held_ms.unwrap_or_else(|| self.inner.clock.data_ms())
     }
 
+    /// Returns how far [`now_ms`](Self::now_ms) and all expiries are ahead of the date, because the clocks were set back.
+    pub(crate) fn lead_ms(&self) -> u64 {
+        self.inner.clock.lead_ms()
+    }
+
+    /// Returns the current date in milliseconds since the Unix epoch, as clients know it.
+    pub(crate) fn date_ms(&self) -> u64 {
+        self.now_ms().saturating_sub(self.lead_ms())
+    }
+
     /// Reads the clock once and uses that time for all operations on this handle until it is
     /// [released](Self::unfreeze_time). Release it soon.
     pub(crate) fn freeze_time(&mut self) {

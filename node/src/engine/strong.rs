@@ -178,7 +178,7 @@ impl Engine {
     ) -> Result<(R, Vec<(Bytes, Write)>), StrongError> {
         // A script may hold the scratch engine for seconds.
         let mut kept = state.scratch.lock_blocking();
-        let now_ms = self.inner.clock.now_ms();
+        let now_ms = self.inner.clock.now_ms().saturating_sub(self.lead_ms());
         // An engine refuses writes after its clock has gone back. After an error it may still hold keys.
         let reusable =
             kept.take().filter(|it| it.tombstone_bytes < SCRATCH_BYTES_LIMIT && it.clock.now_ms() <= now_ms);

@@ -50,9 +50,17 @@ impl ClockMonitor {
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut until_round = JUDGEMENTS_PER_ROUND;
         let mut turn = 0;
+        let mut lead_ms = 0;
         loop {
             tick.tick().await;
             self.clocks_changed(self.replica.clock.judge());
+            let before_ms = std::mem::replace(&mut lead_ms, self.replica.clock.lead_ms());
+            if Duration::from_millis(lead_ms.saturating_sub(before_ms)) > self.replica.clock.max_skew() {
+                tracing::warn!(
+                    lead_ms,
+                    "the clocks were set back: the cluster continues from its earlier time, and slowly returns to theirs"
+                );
+            }
             self.replica.fanout.requeue_refused(Instant::now());
             self.replica.fanout.sample_lag(Instant::now());
             self.replica.tracer.iter().for_each(|tracer| tracer.forget_old(Instant::now()));
@@ -100,13 +108,17 @@ impl ClockMonitor {
         }
         let clock = &self.replica.clock;
         let sent_ms = clock.steady_ms();
-        let asked = ReadClock.send(peer, READING_TIMEOUT).await;
+        let asked = if ReadTime::is_supported_by(peer) {
+            ReadTime.send(peer, READING_TIMEOUT).await
+        } else {
+            ReadClock.send(peer, READING_TIMEOUT).await.map(|reading| (reading.wall_ms, Some(0)))
+        };
         let received_ms = clock.steady_ms();
         if matches!(asked, Err(PeerError::Codec(_))) {
             self.replica.counters.refused_messages.add(1);
         }
-        let Ok(ClockReading { wall_ms }) = asked else { return false };
-        clock.read(peer.info(), SkewSample { sent_ms, received_ms, wall_ms })
+        let Ok((wall_ms, lead_ms)) = asked else { return false };
+        clock.read(peer.info(), SkewSample { sent_ms, received_ms, wall_ms, lead_ms })
     }
 
     /// Reads a peer's clock, retrying in case the network is slow at first.
@@ -138,7 +150,28 @@ impl ClockMonitor {
     }
 }
 
-/// Asks for a peer's wall clock.
+/// Asks for a peer's wall clock, and for its [vote](crate::replica::clock::NodeClock::vote) for the lead over it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ReadTime;
+
+impl Rpc for ReadTime {
+    const KIND: u8 = 6;
+    const SINCE: u16 = VERSION_6 + 1;
+    const MEMBERS_ONLY: bool = false;
+    type Reply = (u64, Option<i64>);
+}
+
+impl Serve<ReadTime> for Peers {
+    async fn serve(
+        self: &Arc<Self>,
+        _: &PeerInfo,
+        _: ReadTime,
+    ) -> Result<(u64, Option<i64>), RequestRefused> {
+        Ok(self.replica.clock.vote())
+    }
+}
+
+/// Asks for the wall clock of a peer of wire version 6, whose time has no lead.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ReadClock;
 

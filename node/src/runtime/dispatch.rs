@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rumour_transport::{PeerInfo, RequestRefused};
 
 use super::Runtime;
-use super::clocks::ReadClock;
+use super::clocks::{ReadClock, ReadTime};
 use super::configuration::{AsksForAll, Spanned};
 use super::connections::Greeting;
 use super::control::FiguresRequest;
@@ -77,6 +77,7 @@ impl Runtime {
         match request.kind {
             Probe::KIND => request.serve::<Probe>(&services.peers).await,
             Greeting::KIND => request.serve::<Greeting>(self).await,
+            ReadTime::KIND => request.serve::<ReadTime>(&services.peers).await,
             ReadClock::KIND => request.serve::<ReadClock>(&services.peers).await,
             StopNotice::KIND => request.serve::<StopNotice>(self).await,
             Goodbye::KIND => request.serve::<Goodbye>(self).await,

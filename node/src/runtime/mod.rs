@@ -64,9 +64,9 @@ pub(crate) use self::certificate::identity;
 pub use self::departed_peers::PeerResources;
 #[cfg(fuzzing)]
 pub(crate) use self::{
-    clocks::ReadClock, configuration::AsksForAll, configuration::Spanned, connections::Greeting,
-    control::FiguresRequest, forget::Forgotten, lite::WatchShortages, settling::Settle,
-    silent_seeds::ForgetSeed, stop::Goodbye, stop::KeepDialing, stop::PausePops,
+    clocks::ReadClock, clocks::ReadTime, configuration::AsksForAll, configuration::Spanned,
+    connections::Greeting, control::FiguresRequest, forget::Forgotten, lite::WatchShortages,
+    settling::Settle, silent_seeds::ForgetSeed, stop::Goodbye, stop::KeepDialing, stop::PausePops,
 };
 
 /// Everything the tasks of one node share.

@@ -15,7 +15,7 @@ pub(crate) const QUIET: &str = "an idle cluster goes quiet";
 /// The requests that an idle node may send to each peer in a minute, by their kind in the wire protocol. It
 /// sends no other kind, apart from those of sync sessions.
 const REQUESTS_PER_MINUTE: [(u8, u64); 5] = [
-    (5, 40),  // clock readings
+    (6, 40),  // clock readings
     (23, 12), // maintenance windows
     (29, 18), // settlements of evictions
     (32, 12), // configuration progress

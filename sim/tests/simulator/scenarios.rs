@@ -59,6 +59,21 @@ fn flooded_silence() {
 }
 
 #[test]
+fn lock_links() {
+    assert_passes("lock-links", 3);
+}
+
+#[test]
+fn clock_step() {
+    assert_passes("clock-step", 3);
+}
+
+#[test]
+fn flapping() {
+    assert_passes("flapping", 3);
+}
+
+#[test]
 fn scan() {
     assert_passes("scan", 4);
 }

@@ -114,7 +114,8 @@ impl Changes {
                 None => {}
             }
         };
-        let at_ms = if at_ms == 0 { self.engine.now_ms() } else { at_ms };
+        let at_ms =
+            if at_ms == 0 { self.engine.date_ms() } else { at_ms.saturating_sub(self.engine.lead_ms()) };
         Notice { change, cause, at: SystemTime::UNIX_EPOCH + Duration::from_millis(at_ms) }
     }
 }

@@ -102,7 +102,7 @@ impl CacheStore {
     }
 
     fn time_left(&self, record: &Record) -> Option<Duration> {
-        let now = OffsetDateTime::UNIX_EPOCH + Duration::from_millis(self.cache.engine().now_ms());
+        let now = OffsetDateTime::UNIX_EPOCH + Duration::from_millis(self.cache.engine().date_ms());
         Duration::try_from(record.expiry_date - now).ok().filter(|left| left.as_millis() > 0)
     }
 

@@ -5,7 +5,7 @@
 //! the wall clock as long as the wall clock agrees with the peers. A jump of the wall clock therefore affects
 //! neither stamps nor expiry until it has been compared with the peers' clocks. Steady time is never adjusted
 //! and, where the system supports it, keeps running while the machine is suspended, so the first stamp after
-//! resuming is accurate.
+//! resuming is accurate. If most wall clocks are set back, the current time keeps a *lead* over them.
 //!
 //! A client can write at one node and delete at another within a millisecond, before replication has connected the
 //! two. The counter of a stamp therefore starts from the microseconds that have passed in its millisecond.
@@ -59,8 +59,8 @@ pub(crate) struct NodeClock {
     latest_offset_ms: AtomicI64,
     /// The steady time at which stamps and expiry stop following the clock. See [`hold_at`](NodeClock::hold_at).
     held_at_ms: AtomicI64,
-    /// The time of the snapshot that the node has loaded.
-    snapshot_ms: AtomicU64,
+    /// The part of both offsets by which the current time is ahead of the wall clocks.
+    lead_ms: AtomicU64,
     standing: AtomicU8,
     fault: Mutex<Option<CacheError>>,
     standstill: Arc<Standstill>,
@@ -132,7 +132,7 @@ impl NodeClock {
             offset_ms: AtomicI64::new(offset_ms),
             latest_offset_ms: AtomicI64::new(offset_ms),
             held_at_ms: AtomicI64::new(i64::MAX),
-            snapshot_ms: AtomicU64::new(0),
+            lead_ms: AtomicU64::new(0),
             standing: AtomicU8::new(UNSETTLED),
             fault: Mutex::new(None),
             standstill,
@@ -152,9 +152,22 @@ impl NodeClock {
     }
 
     /// Returns the current time in milliseconds since the Unix epoch, which is the basis for expiry. It
-    /// follows the wall clock, or the peers' clocks while the wall clock is faulty.
+    /// follows the wall clock, or the peers' clocks while the wall clock is faulty, with the [lead](Self::lead_ms).
     pub(crate) fn now_ms(&self) -> u64 {
         self.at_offset(&self.offset_ms)
+    }
+
+    /// Returns how far the current time is ahead of the wall clocks, because they were set back. The times that clients
+    /// give or get as dates differ by this much from those in the store.
+    pub(crate) fn lead_ms(&self) -> u64 {
+        self.lead_ms.load(Ordering::Acquire)
+    }
+
+    /// Returns the raw wall clock time, and this node's vote for the lead over it.
+    pub(crate) fn vote(&self) -> (u64, Option<i64>) {
+        let skew = self.skew.lock();
+        let (wall_offset_ms, now_ms) = self.wall_offset();
+        (now_ms.saturating_add_signed(wall_offset_ms), skew.vote(wall_offset_ms, now_ms))
     }
 
     /// Returns the time at which data is read and written: the current time, unless it is [held](Self::hold_at).
@@ -246,7 +259,7 @@ impl NodeClock {
 
     /// Returns whether this node has neither minted a stamp nor loaded a snapshot.
     pub(crate) fn is_pristine(&self) -> bool {
-        self.minted() == 0 && self.snapshot_ms.load(Ordering::Acquire) == 0
+        self.minted() == 0 && self.skew.lock().snapshot_ms == 0
     }
 
     /// Returns the latest time that this node has minted, sent or observed.
@@ -264,10 +277,10 @@ impl NodeClock {
         self.minter.lock().clock_mut().observe(remote, latest_ms, self.max_skew_ms)
     }
 
-    /// Advances this clock past the time of a snapshot, however far ahead it is. Writes are refused while
-    /// that time is too far in the future.
+    /// Advances this clock past the time of a snapshot, however far ahead it is. Writes are refused until
+    /// most nodes continue from that time.
     pub(crate) fn resume_after(&self, time: Hlc) {
-        self.snapshot_ms.store(time.millis(), Ordering::Release);
+        self.skew.lock().snapshot_ms = time.millis();
         // This cannot fail, because the time is checked against itself.
         let _ = self.minter.lock().clock_mut().observe(time, time.millis(), 0);
     }
@@ -339,16 +352,20 @@ impl NodeClock {
     pub(crate) fn judge(&self) -> Vec<ClockChange> {
         let mut skew = self.skew.lock();
         let (wall_offset_ms, now_ms) = self.wall_offset();
-        let Judgement { offset_ms, median_ms, fault, changes } = skew.judge(wall_offset_ms, now_ms);
+        skew.is_established |= self.minted() > 0;
+        let Judgement { offset_ms, lead_ms, median_ms, fault, changes } = skew.judge(wall_offset_ms, now_ms);
         let latest_ms = median_ms.map_or(offset_ms, |median_ms| median_ms.max(offset_ms));
-        self.offset_ms.store(offset_ms, Ordering::Release);
-        self.latest_offset_ms.store(latest_ms, Ordering::Release);
+        self.offset_ms.store(offset_ms + signed(lead_ms), Ordering::Release);
+        self.latest_offset_ms.store(latest_ms + signed(lead_ms), Ordering::Release);
+        self.lead_ms.store(lead_ms, Ordering::Release);
         if self.standing.load(Ordering::Acquire) != UNSETTLED {
             let limit_ms = self.max_skew_ms;
             let fault = match fault {
                 Some(off) => Some(CacheError::ClockFault { off_ms: off.off_ms, peers: off.peers, limit_ms }),
                 // Skip the `stamps_ahead` check without peers, because no other node could refuse the stamps.
-                None => self.behind_snapshot().or_else(|| median_ms.and_then(|_| self.stamps_ahead())),
+                None => self
+                    .behind_snapshot(skew.snapshot_ms)
+                    .or_else(|| median_ms.and_then(|_| self.stamps_ahead())),
             };
             let standing = if fault.is_some() { FAULTY } else { RIGHT };
             *self.fault.lock() = fault;
@@ -375,8 +392,8 @@ impl NodeClock {
         offs.into_iter().map(|(node, off_ms, faulty)| ClockOffset { node, off_ms, faulty }).collect()
     }
 
-    fn behind_snapshot(&self) -> Option<CacheError> {
-        let behind_ms = self.snapshot_ms.load(Ordering::Acquire).saturating_sub(self.now_ms());
+    fn behind_snapshot(&self, snapshot_ms: u64) -> Option<CacheError> {
+        let behind_ms = snapshot_ms.saturating_sub(self.now_ms());
         (behind_ms > self.max_skew_ms).then_some(CacheError::BehindSnapshot { behind_ms })
     }
 
@@ -394,7 +411,7 @@ impl NodeClock {
     /// differ. The offset in use is kept while it fits the reading, and is otherwise replaced by a low
     /// estimate. The current time therefore steps back only if the wall clock does.
     fn wall_offset(&self) -> (i64, u64) {
-        let current_ms = self.offset_ms.load(Ordering::Acquire);
+        let current_ms = self.offset_ms.load(Ordering::Acquire) - signed(self.lead_ms());
         let mut reading = (0, 0);
         for _ in 0..READINGS_MAX {
             let before_ms = self.steady_ms();

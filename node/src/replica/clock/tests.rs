@@ -51,7 +51,8 @@ fn peer(name: &str) -> PeerInfo {
 fn read_peer_clocks(wall: &Wall, clock: &NodeClock) {
     for name in ["a", "b"] {
         let now_ms = clock.steady_ms();
-        let reading = SkewSample { sent_ms: now_ms, received_ms: now_ms, wall_ms: wall.right_ms() };
+        let reading =
+            SkewSample { sent_ms: now_ms, received_ms: now_ms, wall_ms: wall.right_ms(), lead_ms: Some(0) };
         assert!(clock.read(&peer(name), reading));
     }
 }
@@ -123,6 +124,49 @@ async fn future_stamps_block_writes_until_time_catches_up() {
     clock.judge();
     assert_eq!(clock.check(), Ok(()));
     assert!(clock.mint(None) > ahead);
+}
+
+#[tokio::test(start_paused = true)]
+async fn time_continues_when_the_clock_is_set_back_and_then_slowly_meets_it() {
+    let (wall, clock) = clock(HOUR_MS);
+    clock.settle();
+    let before_ms = clock.now_ms();
+    wall.error_ms.store(0, Ordering::Relaxed);
+    clock.judge();
+    assert_eq!((clock.now_ms(), clock.lead_ms(), clock.check()), (before_ms, HOUR_MS.unsigned_abs(), Ok(())));
+
+    for (days, lead_ms) in [(5, 1_872_000), (6, 0)] {
+        advance(Duration::from_hours(24 * days)).await;
+        clock.judge();
+        assert_eq!((clock.lead_ms(), clock.now_ms()), (lead_ms, wall.right_ms() + lead_ms));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_node_takes_the_lead_of_its_only_peer() {
+    let (wall, clock) = clock(0);
+    assert_eq!(clock.vote(), (BEGIN_MS, None));
+    let now_ms = clock.steady_ms();
+    let reading =
+        SkewSample { sent_ms: now_ms, received_ms: now_ms, wall_ms: wall.right_ms(), lead_ms: Some(HOUR_MS) };
+    assert!(clock.read(&peer("a"), reading));
+    assert_eq!(clock.settle(), []);
+    assert_eq!((clock.vote(), clock.check()), ((BEGIN_MS, Some(HOUR_MS)), Ok(())));
+    assert!(clock.observe(Hlc::from_parts(BEGIN_MS + HOUR_MS.unsigned_abs(), 0)).is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn later_snapshot_moves_the_time_unless_most_peers_lack_it() {
+    let (wall, clock) = clock(0);
+    read_peer_clocks(&wall, &clock);
+    clock.settle();
+    clock.resume_after(Hlc::from_parts(BEGIN_MS + 10_000, 0));
+    clock.judge();
+    assert_eq!(clock.check(), Err(CacheError::BehindSnapshot { behind_ms: 10_000 }));
+
+    ["a", "b"].into_iter().for_each(|name| clock.forget(&peer(name).node));
+    clock.judge();
+    assert_eq!((clock.now_ms(), clock.check()), (BEGIN_MS + 10_000, Ok(())));
 }
 
 #[tokio::test(start_paused = true)]

@@ -222,8 +222,9 @@ impl Runtime {
 
     fn note_running_members(&self) {
         let given = self.given();
-        // The founder of another cluster may have a slower clock than the member.
-        let skew_ms = 2 * self.replica.clock.max_skew().as_millis() as u64;
+        // The founder of another cluster may have a slower clock than the member, and lacks this cluster's lead.
+        let clock = &self.replica.clock;
+        let skew_ms = 2 * clock.max_skew().as_millis() as u64 + clock.lead_ms();
         self.replica
             .cluster
             .lock()

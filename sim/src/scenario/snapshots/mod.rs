@@ -187,10 +187,17 @@ impl Run {
 
     async fn check_clocks(&self) {
         let Some(cache) = self.cluster.cache(0) else { return };
-        let written = cache.set("early", "").await;
-        let is_refused = matches!(written, Err(CacheError::BehindSnapshot { .. }));
-        let rule = "new timestamps are later than the loaded snapshot";
-        ensure!(&self.cluster, is_refused, rule, "{written:?}");
+        let is_right = || self.cluster.engines().all(|engine| engine.status().clock.fault.is_none());
+        poll_until(10 * SECOND, SECOND / 10, is_right).await;
+        let written = cache.set("early", issue(&self.cluster, "early", "value")).await;
+        let off_ms = cache.engine().now_ms().abs_diff(self.cluster.clock(0).right_ms());
+        let continues = written.is_ok() && off_ms < CLOCKS_BACK_MS.unsigned_abs() / 2;
+        ensure!(
+            &self.cluster,
+            continues,
+            "the time continues from the snapshot",
+            "{written:?}, {off_ms} ms off"
+        );
         (0..self.cluster.len()).for_each(|node| self.cluster.jump_clock(node, CLOCKS_BACK_MS));
         sleep(Duration::from_secs(15)).await;
     }

@@ -1,5 +1,6 @@
 //! Time units and expiry conditions shared by `EXPIRE`, `HEXPIRE` and `SET`.
 
+use crate::engine::Engine;
 use crate::ports::redis::commands::arguments::text;
 use crate::ports::redis::protocol::{Args, CommandError};
 
@@ -21,22 +22,22 @@ impl TimeUnit {
     pub(crate) const UNIX_SECONDS: Self = Self { milliseconds: 1000, relative: false };
     pub(crate) const UNIX_MILLISECONDS: Self = Self { milliseconds: 1, relative: false };
 
-    /// Converts `value` to milliseconds since the Unix epoch, which may be negative. Returns `None` on
+    /// Converts `value` to a time of the engine, which may be negative. Returns `None` on
     /// overflow.
-    pub(crate) fn resolve(self, value: i64, now_ms: u64) -> Option<i64> {
+    pub(crate) fn resolve(self, value: i64, engine: &Engine) -> Option<i64> {
         let milliseconds = value.checked_mul(self.milliseconds)?;
-        let base = if self.relative { i64::try_from(now_ms).ok()? } else { 0 };
-        milliseconds.checked_add(base)
+        let base_ms = if self.relative { engine.now_ms() } else { engine.lead_ms() };
+        milliseconds.checked_add_unsigned(base_ms)
     }
 
     /// Like `resolve`, but fails if `value` is negative or too large for a field of a hash.
     pub(crate) fn resolve_for_field(
         self,
         value: i64,
-        now_ms: u64,
+        engine: &Engine,
         command: &'static str,
     ) -> Result<u64, CommandError> {
-        let at_ms = self.resolve(value, now_ms).filter(|at_ms| value >= 0 && *at_ms <= FIELD_EXPIRY_MS_LIMIT);
+        let at_ms = self.resolve(value, engine).filter(|at_ms| value >= 0 && *at_ms <= FIELD_EXPIRY_MS_LIMIT);
         at_ms.and_then(|at_ms| u64::try_from(at_ms).ok()).ok_or(CommandError::ExpireTime { command })
     }
 
@@ -44,10 +45,10 @@ impl TimeUnit {
     pub(crate) fn resolve_positive(
         self,
         value: i64,
-        now_ms: u64,
+        engine: &Engine,
         command: &'static str,
     ) -> Result<u64, CommandError> {
-        let at_ms = (value > 0).then(|| self.resolve(value, now_ms)).flatten();
+        let at_ms = (value > 0).then(|| self.resolve(value, engine)).flatten();
         at_ms.and_then(|at_ms| u64::try_from(at_ms).ok()).ok_or(CommandError::ExpireTime { command })
     }
 }

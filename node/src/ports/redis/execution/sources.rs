@@ -38,7 +38,7 @@ pub(super) fn defer(
         _ if !command.has(flag::WRITE) => return Ok(None),
         _ if !may_wait => return Err(CacheError::NotForSource.into()),
         Some(SourceUse::Set) if command.is_blind_write(args) => {
-            match Options::parse(args, 3, Verb::Set)?.expiry(engine.now_ms(), command.name)? {
+            match Options::parse(args, 3, Verb::Set)?.expiry(engine, command.name)? {
                 SetExpiry::At(at_ms) => (vec![set((args.at(1), args.at(2)))], Some(at_ms)),
                 SetExpiry::Clear | SetExpiry::Keep => (vec![set((args.at(1), args.at(2)))], None),
             }
@@ -48,7 +48,7 @@ pub(super) fn defer(
                 if set_for == SourceUse::SetForSeconds { TimeUnit::SECONDS } else { TimeUnit::MILLISECONDS };
             (
                 vec![set((args.at(1), args.at(3)))],
-                Some(unit.resolve_positive(integer(args.at(2))?, engine.now_ms(), command.name)?),
+                Some(unit.resolve_positive(integer(args.at(2))?, engine, command.name)?),
             )
         }
         Some(SourceUse::SetMany) => (pairs(args, command.name)?.map(set).collect(), None),

@@ -124,6 +124,13 @@ impl Value {
             }
         }
     }
+
+    pub(crate) fn postpone_expiries(&mut self, ms: u64) {
+        if let Self::Collection(_, elements) = self {
+            let expiries = elements.iter_mut().filter_map(|element| element.expires_at_ms.as_mut());
+            expiries.for_each(|at_ms| *at_ms = at_ms.saturating_add(ms));
+        }
+    }
 }
 
 impl Stream {

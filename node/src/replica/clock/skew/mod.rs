@@ -4,9 +4,13 @@
 //! stays valid when the local wall clock is adjusted, and the adjustment is detected without contacting any
 //! peer. This module does no I/O: steady time and readings are passed in.
 
+mod lead;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use rumour_transport::NodeId;
+
+use lead::Lead;
 
 /// The maximum number of readings kept per peer.
 const SAMPLES_LIMIT: usize = 8;
@@ -26,8 +30,14 @@ pub(crate) struct Skew {
     limit_ms: u64,
     own: Trust,
     peers: BTreeMap<NodeId, PeerClock>,
-    /// The offset in use, from steady time to the current time.
+    /// The offset from steady time to the wall clock in use.
     offset_ms: i64,
+    /// The [lead] over that clock. `None` until the first judgement.
+    lead: Option<Lead>,
+    /// Whether a peer has taken part in electing that lead, or stamps depend on it.
+    pub(super) is_established: bool,
+    /// The time of the snapshot that the node has loaded. It votes for a lead that reaches this time.
+    pub(super) snapshot_ms: u64,
     /// Whether the peers' clocks have been read, so that judging can start.
     settled: bool,
     /// Whether `offset_ms` has ever agreed with the peers, or was set while there were no peers.
@@ -43,13 +53,17 @@ pub(crate) struct SkewSample {
     pub(crate) received_ms: u64,
     /// The peer's wall clock time in the response.
     pub(crate) wall_ms: u64,
+    /// The peer's [vote](Skew::vote) for the lead over that time.
+    pub(crate) lead_ms: Option<i64>,
 }
 
 /// The result of comparing all clocks.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Judgement {
-    /// The offset to use for the current time.
+    /// The offset of the wall clock to use.
     pub(crate) offset_ms: i64,
+    /// The [lead] of the current time over that clock.
+    pub(crate) lead_ms: u64,
     /// The offset of the peers' median, if a peer's clock is known.
     pub(crate) median_ms: Option<i64>,
     /// This node's clock error, if the clock is faulty.
@@ -71,6 +85,7 @@ pub(crate) struct Off {
 struct PeerClock {
     incarnation: u64,
     samples: VecDeque<Sample>,
+    vote: Option<Lead>,
     trust: Trust,
 }
 
@@ -118,6 +133,9 @@ impl Skew {
             own: Trust::default(),
             peers: BTreeMap::new(),
             offset_ms: wall_offset_ms,
+            lead: None,
+            is_established: false,
+            snapshot_ms: 0,
             settled: false,
             anchored: false,
         }
@@ -127,7 +145,8 @@ impl Skew {
     /// trip took too long.
     pub(crate) fn read(&mut self, peer: &NodeId, incarnation: u64, reading: SkewSample) -> bool {
         let round_trip_ms = reading.received_ms.saturating_sub(reading.sent_ms);
-        if round_trip_ms > self.limit_ms.saturating_mul(2) || reading.wall_ms > WALL_MS_MAX {
+        let is_valid = reading.wall_ms.max(reading.lead_ms.map_or(0, i64::unsigned_abs)) <= WALL_MS_MAX;
+        if round_trip_ms > self.limit_ms.saturating_mul(2) || !is_valid {
             return false;
         }
         if !self.peers.contains_key(peer) && self.peers.len() >= PEERS_LIMIT {
@@ -139,7 +158,8 @@ impl Skew {
             // Clocks are read in whole milliseconds.
             error_ms: round_trip_ms / 2 + 1,
         };
-        let fresh = || PeerClock { incarnation, samples: VecDeque::new(), trust: Trust::default() };
+        let fresh =
+            || PeerClock { incarnation, samples: VecDeque::new(), vote: None, trust: Trust::default() };
         let clock = self.peers.entry(peer.clone()).or_insert_with(fresh);
         if clock.incarnation != incarnation {
             *clock = fresh();
@@ -148,6 +168,11 @@ impl Skew {
         // between.
         clock.samples.retain(|old| !old.contradicts(&sample));
         clock.samples.push_back(sample);
+        clock.vote = reading.lead_ms.map(|ms| Lead {
+            ms,
+            wall_offset_ms: sample.offset_ms,
+            taken_ms: sample.taken_ms,
+        });
         if clock.samples.len() > SAMPLES_LIMIT {
             clock.samples.pop_front();
         }
@@ -185,6 +210,28 @@ impl Skew {
 
     /// Judges all clocks, given the local clock's `wall_offset_ms`. Call it several times a second.
     pub(crate) fn judge(&mut self, wall_offset_ms: i64, now_ms: u64) -> Judgement {
+        let judgement = self.judge_wall_clocks(wall_offset_ms, now_ms);
+        if !self.settled {
+            return judgement;
+        }
+        let votes = self.peers.values().filter_map(|clock| clock.vote);
+        let votes = votes.map(|vote| vote.over(self.offset_ms, self.limit_ms, now_ms));
+        let lead_ms = lead::elect(votes.chain(self.vote(self.offset_ms, now_ms)).collect());
+        self.lead = Some(Lead { ms: signed(lead_ms), wall_offset_ms: self.offset_ms, taken_ms: now_ms });
+        self.is_established |= !self.peers.is_empty();
+        Judgement { lead_ms, ..judgement }
+    }
+
+    /// Returns the lead over a wall clock that keeps this node's time steady, and not before its snapshot. A node that
+    /// has neither met a peer nor written does not vote against their lead.
+    pub(crate) fn vote(&self, wall_offset_ms: i64, now_ms: u64) -> Option<i64> {
+        let steady = self.lead.map(|lead| lead.over(wall_offset_ms, self.limit_ms, now_ms));
+        let steady = steady.filter(|ms| self.is_established || *ms > 0);
+        let behind_ms = self.snapshot_ms.saturating_sub(now_ms.saturating_add_signed(wall_offset_ms));
+        steady.max((behind_ms > self.limit_ms).then_some(signed(behind_ms)))
+    }
+
+    fn judge_wall_clocks(&mut self, wall_offset_ms: i64, now_ms: u64) -> Judgement {
         for clock in self.peers.values_mut() {
             clock.samples.retain(|sample| now_ms.saturating_sub(sample.taken_ms) <= SAMPLE_TTL_MS);
         }
@@ -227,7 +274,7 @@ impl Skew {
             self.anchored = true;
         }
         let fault = self.own.faulty.then_some(Off { off_ms: deviation.seeming_ms, peers: self.peers.len() });
-        Judgement { offset_ms: self.offset_ms, median_ms: Some(median_ms), fault, changes }
+        Judgement { offset_ms: self.offset_ms, lead_ms: 0, median_ms: Some(median_ms), fault, changes }
     }
 
     /// Returns how far the slowest trusted peer clock may be behind this node's current time.

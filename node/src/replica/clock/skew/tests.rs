@@ -11,7 +11,7 @@ const BEGIN_MS: i64 = 1_790_000_000_000;
 fn reading(at_ms: u64, error_ms: i64, round_trip_ms: u64) -> SkewSample {
     let wall_ms = (BEGIN_MS + at_ms as i64 + error_ms) as u64;
     let sent_ms = at_ms - round_trip_ms / 2;
-    SkewSample { sent_ms, received_ms: sent_ms + round_trip_ms, wall_ms }
+    SkewSample { sent_ms, received_ms: sent_ms + round_trip_ms, wall_ms, lead_ms: Some(0) }
 }
 
 /// A settled node whose own clock is `own_ms` off, with peers whose clocks are `errors_ms` off.
@@ -147,7 +147,11 @@ fn fault_clears_only_well_within_the_limit() {
 fn slow_or_uncertain_readings_cause_no_fault() {
     let mut skew = Skew::new(LIMIT_MS, BEGIN_MS);
     assert!(!skew.read(&name(0), 1, reading(5_000, HOUR_MS, 1_002)));
-    assert!(!skew.read(&name(0), 1, SkewSample { sent_ms: 0, received_ms: 0, wall_ms: u64::MAX }));
+    assert!(!skew.read(
+        &name(0),
+        1,
+        SkewSample { sent_ms: 0, received_ms: 0, wall_ms: u64::MAX, lead_ms: None }
+    ));
     assert!(!skew.knows(&name(0), 1));
     // The clock appears 800 ms off, but only about 400 ms are certain.
     assert!(skew.read(&name(0), 1, reading(5_000, 800, 800)));
@@ -220,7 +224,7 @@ fn former_members_outvote_the_current_ones_only_if_those_are_too_few() {
         // All clocks were set forward after the last readings of the former members.
         for (index, peer) in peers.iter().enumerate() {
             let wall_ms = if index < current { 2_000 } else { 0 };
-            assert!(skew.read(peer, 1, SkewSample { sent_ms: 0, received_ms: 0, wall_ms }));
+            assert!(skew.read(peer, 1, SkewSample { sent_ms: 0, received_ms: 0, wall_ms, lead_ms: None }));
         }
         skew.settle();
         skew.forget_former(|peer| peers[..current].contains(peer));

@@ -55,7 +55,7 @@ impl Claim {
 
     /// Stores a response until `until_ms`, and sends it to the waiting requests.
     pub(super) async fn store(mut self, response: Bytes, basis: Basis, until_ms: u64) {
-        let left_ms = until_ms.saturating_sub(self.engine.now_ms());
+        let left_ms = until_ms.saturating_sub(self.engine.date_ms());
         let is_kept = left_ms > 0 && self.engine.admits_load(&self.key, response.len());
         let lifetime = if is_kept { Lifetime::Millis(left_ms) } else { Lifetime::Not };
         let keep = Keep { lifetime, basis };
@@ -67,7 +67,7 @@ impl Claim {
 
     /// Records that the response could not be shared. The marker has no tags, so it outlasts purges of its URL.
     pub(super) async fn mark_unshared(self) {
-        let now_ms = self.engine.now_ms();
+        let now_ms = self.engine.date_ms();
         if self.marker.is_none_or(|marker| now_ms.saturating_sub(marker.written_ms) > MARKER_MS / 2) {
             self.store(Marker { written_ms: now_ms }.encode(), Basis::default(), now_ms + MARKER_MS).await;
         }

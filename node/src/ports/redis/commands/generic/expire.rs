@@ -16,7 +16,7 @@ pub(crate) fn set_expiry(
     let engine = &session.engine;
     let condition = ExpireCondition::parse(args)?;
     let value = integer(args.at(2))?;
-    let at_ms = unit.resolve(value, engine.now_ms()).ok_or(CommandError::ExpireTime { command })?;
+    let at_ms = unit.resolve(value, engine).ok_or(CommandError::ExpireTime { command })?;
     // A time before the Unix epoch is in the past, so the key expires immediately.
     let at_ms = u64::try_from(at_ms).unwrap_or(0);
     let changed = if args.len() == 3 {
@@ -49,12 +49,12 @@ pub(crate) fn pttl(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
 }
 
 pub(crate) fn expiretime(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    reply_expiry(session, args, reply, |at_ms, _| to_seconds(at_ms));
+    reply_expiry(session, args, reply, |at_ms, _| to_seconds(at_ms.saturating_sub(session.engine.lead_ms())));
     Ok(())
 }
 
 pub(crate) fn pexpiretime(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    reply_expiry(session, args, reply, |at_ms, _| at_ms);
+    reply_expiry(session, args, reply, |at_ms, _| at_ms.saturating_sub(session.engine.lead_ms()));
     Ok(())
 }
 

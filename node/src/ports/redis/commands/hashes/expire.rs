@@ -75,7 +75,7 @@ pub(crate) fn expire(
     if value < 0 {
         return Err(CommandError::NegativeExpireTime);
     }
-    let at_ms = unit.resolve_for_field(value, engine.now_ms(), command)?;
+    let at_ms = unit.resolve_for_field(value, engine, command)?;
     let condition = args.get(3).and_then(ExpireCondition::option);
     let from = if condition.is_some() { 4 } else { 3 };
     let first = fields_start(args, from, CommandError::FieldsNotPositive)?;
@@ -146,9 +146,11 @@ pub(crate) fn hpttl(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
 }
 
 pub(crate) fn hexpiretime(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    reply_expiry(session, args, reply, |at_ms, _| at_ms.div_ceil(1000))
+    reply_expiry(session, args, reply, |at_ms, _| {
+        at_ms.saturating_sub(session.engine.lead_ms()).div_ceil(1000)
+    })
 }
 
 pub(crate) fn hpexpiretime(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    reply_expiry(session, args, reply, |at_ms, _| at_ms)
+    reply_expiry(session, args, reply, |at_ms, _| at_ms.saturating_sub(session.engine.lead_ms()))
 }

@@ -73,7 +73,7 @@ pub(crate) fn hgetex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
     let (options, fields) = parse(args, Verb::Get)?;
     session.engine.write(args.at(1), |key| -> CommandResult {
         key.expect(Kind::Map)?;
-        let expiry = options.field_expiry(key.now_ms(), "hgetex")?;
+        let expiry = options.field_expiry(&session.engine, "hgetex")?;
         let removes = matches!(expiry, SetExpiry::At(at_ms) if at_ms <= key.now_ms());
         for field in read_fields(key, fields, removes, reply) {
             if let SetExpiry::At(at_ms) = expiry {
@@ -94,7 +94,7 @@ pub(crate) fn hsetex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
     }
     let is_written = session.engine.write(args.at(1), |key| -> Result<bool, CommandError> {
         key.expect(Kind::Map)?;
-        let expiry = options.field_expiry(key.now_ms(), "hsetex")?;
+        let expiry = options.field_expiry(&session.engine, "hsetex")?;
         let holds = options.condition.holds(key.kind().is_some())
             && pairs().all(|(field, _)| options.field_condition.holds(expiry_of(key, field).is_some()));
         if !holds {

@@ -57,7 +57,7 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     let names = args.until(clauses.tags.end).from(clauses.tags.start);
     let tags = DatabaseTags::named(session.database, names)?.encode(session.database);
     let now_ms = session.engine.now_ms();
-    let expiry = options.expiry(now_ms, "rumour.set")?;
+    let expiry = options.expiry(&session.engine, "rumour.set")?;
     let parents = args.until(clauses.parents.end).from(clauses.parents.start);
     let token = clauses.token.map(|at| args.at(at));
     let loaded_since = token.and_then(|token| session.server.load_turns.began(token, key));

@@ -31,11 +31,14 @@ impl AsRef<[u8]> for FieldText<'_> {
 }
 
 pub(crate) fn dump(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    reply.bulk_or_null(session.engine.read(args.at(1), |view| view.map(payload_of).transpose())?);
+    let lead_ms = session.engine.lead_ms();
+    let payload = session.engine.read(args.at(1), |view| view.map(|view| payload_of(view, lead_ms)));
+    reply.bulk_or_null(payload.transpose()?);
     Ok(())
 }
 
-pub(super) fn payload_of(view: View<'_>) -> Result<Vec<u8>, SerializationError> {
+/// The expiries of fields are written as dates, without the engine's `lead_ms`.
+pub(super) fn payload_of(view: View<'_>, lead_ms: u64) -> Result<Vec<u8>, SerializationError> {
     let now_ms = view.now_ms();
     if let Some(text) = view.text() {
         Ok(payload::string(&text))
@@ -46,9 +49,10 @@ pub(super) fn payload_of(view: View<'_>) -> Result<Vec<u8>, SerializationError> 
             set.members(now_ms).map(|member| (member.name().as_bytes(), member.score())),
         )))
     } else if let Some(fields) = view.map() {
+        let date_of = |field: Member<'_, Bytes>| Some(field.expires_at_ms()?.saturating_sub(lead_ms));
         let fields = fields
             .members(now_ms)
-            .map(|field| (field.name().as_bytes(), FieldText::of(field), field.expires_at_ms()));
+            .map(|field| (field.name().as_bytes(), FieldText::of(field), date_of(field)));
         Ok(payload::hash(&Vec::from_iter(fields)))
     } else if let Some(list) = view.list() {
         Ok(payload::list(&Vec::from_iter(list.iter().map(|element| element.value))))

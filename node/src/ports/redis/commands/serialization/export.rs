@@ -80,7 +80,7 @@ async fn rows_of(
             continue;
         }
         let dumped = match &copy.entry {
-            Some(entry) => Dumped::of_entry(entry, engine.now_ms()),
+            Some(entry) => Dumped::of_entry(entry, engine),
             None => dump_large(engine, &copy.key).await?,
         };
         if copy.entry.is_some() && dumped.is_none() {
@@ -100,18 +100,26 @@ async fn rows_of(
 async fn dump_large(engine: &Engine, key: &[u8]) -> Result<Option<Dumped>, CommandError> {
     let pins = engine.prepare_for([key], Intent::ReadCollection, Consistency::One).await?;
     pins.check(key)?;
-    Ok(worker::occupy(|| engine.inspect(key, |view| view.map(Dumped::of))))
+    Ok(worker::occupy(|| engine.inspect(key, |view| view.map(|view| Dumped::of(view, engine)))))
 }
 
 impl Dumped {
-    fn of(view: View<'_>) -> Self {
-        let payload = payload_of(view).map_err(CommandError::from);
-        Self { payload, expires_at_ms: if let Ttl::At(at_ms) = view.ttl() { Some(at_ms) } else { None } }
+    fn of(view: View<'_>, engine: &Engine) -> Self {
+        let lead_ms = engine.lead_ms();
+        let payload = payload_of(view, lead_ms).map_err(CommandError::from);
+        Self {
+            payload,
+            expires_at_ms: if let Ttl::At(at_ms) = view.ttl() {
+                Some(at_ms.saturating_sub(lead_ms))
+            } else {
+                None
+            },
+        }
     }
 
     /// Returns `None` if the entry has no value.
-    fn of_entry(entry: &Entry, now_ms: u64) -> Option<Self> {
-        View::of(Held::Entry(entry), now_ms).map(Self::of)
+    fn of_entry(entry: &Entry, engine: &Engine) -> Option<Self> {
+        View::of(Held::Entry(entry), engine.now_ms()).map(|view| Self::of(view, engine))
     }
 }
 

@@ -61,7 +61,7 @@ pub(crate) fn restore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'
     let expires_at_ms = match integer(args.at(2))? {
         ..0 => return Err(SerializationError::NegativeTtl.into()),
         0 => None,
-        ttl => Some(unit.resolve_positive(ttl, engine.now_ms(), "restore")?),
+        ttl => Some(unit.resolve_positive(ttl, engine, "restore")?),
     };
     let mut write = || write(session, key, payload, expires_at_ms, replace);
     if payload.len() > LARGE_PAYLOAD_BYTES { worker::occupy(write) } else { write() }?;
@@ -79,6 +79,7 @@ fn write(
     let engine = &session.engine;
     let mut value = payload::decode(payload, engine.limits_to_build()).map_err(SerializationError::from)?;
     let now_ms = engine.now_ms();
+    value.postpone_expiries(engine.lead_ms());
     let exists = value.drop_expired(now_ms) && expires_at_ms.is_none_or(|at_ms| at_ms > now_ms);
     session.store_result(key, value.elements(), |key| {
         if !replace {

@@ -139,7 +139,7 @@ fn server(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
     text.field("process_id", std::process::id());
     text.field("run_id", run_id(session.engine.node(), session.engine.incarnation()));
     text.field("tcp_port", session.client.local().port());
-    text.field("server_time_usec", session.engine.now_ms().saturating_mul(1000));
+    text.field("server_time_usec", session.engine.date_ms().saturating_mul(1000));
     text.field("uptime_in_seconds", uptime_s);
     text.field("uptime_in_days", uptime_s / 86_400);
 }

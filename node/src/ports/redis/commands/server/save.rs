@@ -50,7 +50,8 @@ pub(crate) fn save_in_background(
 pub(crate) fn last_save(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     require_server(session, "LASTSAVE")?;
     let latest = session.engine.snapshot_status().and_then(|snapshots| snapshots.latest);
-    reply.integer(latest.map_or(0, |latest| (latest.began_ms + latest.took_ms) / 1000) as i64);
+    let ended_ms = latest.map_or(0, |latest| latest.began_ms + latest.took_ms);
+    reply.integer((ended_ms.saturating_sub(session.engine.lead_ms()) / 1000) as i64);
     Ok(())
 }
 

@@ -44,7 +44,7 @@ pub(crate) fn getset(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
 pub(crate) fn getex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let options = Options::parse(args, 2, Verb::Get)?;
     let value = session.engine.write(args.at(1), |key| {
-        let expiry = options.expiry(key.now_ms(), "getex")?;
+        let expiry = options.expiry(&session.engine, "getex")?;
         let value = string(key.view())?;
         if options.persist {
             key.expire_at(None);

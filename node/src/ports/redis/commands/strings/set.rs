@@ -19,7 +19,7 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
         return Ok(());
     }
     let options = Options::parse(args, 3, Verb::Set)?;
-    let expiry = options.expiry(engine.now_ms(), "set")?;
+    let expiry = options.expiry(engine, "set")?;
     if !options.get && options.comparison.is_none() {
         if let (Condition::Always, SetExpiry::At(at_ms)) = (options.condition, expiry) {
             engine.set_borrowed(args.at(1), args.at(2), Some(at_ms))?;
@@ -74,7 +74,7 @@ pub(crate) fn set_with_ttl(
     command: &'static str,
 ) -> CommandResult {
     let engine = &session.engine;
-    let at_ms = unit.resolve_positive(integer(args.at(2))?, engine.now_ms(), command)?;
+    let at_ms = unit.resolve_positive(integer(args.at(2))?, engine, command)?;
     engine.set_borrowed(args.at(1), args.at(3), Some(at_ms))?;
     reply.ok();
     Ok(())
@@ -141,7 +141,7 @@ pub(crate) fn msetex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
     let (pairs, options) = parse_msetex(args)?;
     let engine = &session.engine;
     let keys = pairs.step_by(2);
-    let expiry = options.expiry(engine.now_ms(), "msetex")?;
+    let expiry = options.expiry(engine, "msetex")?;
     let holds = options.condition == Condition::Always
         || keys.clone().all(|at| options.condition.holds(engine.exists(args.at(at))));
     if holds {

@@ -1,6 +1,6 @@
 //! The options of `SET` and `GETEX`, and of their forms for several keys or fields.
 
-use crate::engine::{Condition, SetExpiry};
+use crate::engine::{Condition, Engine, SetExpiry};
 use crate::ports::redis::commands::arguments::integer;
 use crate::ports::redis::commands::expiry_options::TimeUnit;
 use crate::ports::redis::protocol::{Args, CommandError};
@@ -121,18 +121,22 @@ impl<'a> Options<'a> {
     }
 
     /// Like [`expiry`](Self::expiry), for fields of a hash, which also accept zero.
-    pub(crate) fn field_expiry(&self, now_ms: u64, command: &'static str) -> Result<SetExpiry, CommandError> {
+    pub(crate) fn field_expiry(
+        &self,
+        engine: &Engine,
+        command: &'static str,
+    ) -> Result<SetExpiry, CommandError> {
         match self.expiry {
             Some((unit, value)) => {
-                unit.resolve_for_field(integer(value)?, now_ms, command).map(SetExpiry::At)
+                unit.resolve_for_field(integer(value)?, engine, command).map(SetExpiry::At)
             }
-            None => self.expiry(now_ms, command),
+            None => self.expiry(engine, command),
         }
     }
 
-    pub(crate) fn expiry(&self, now_ms: u64, command: &'static str) -> Result<SetExpiry, CommandError> {
+    pub(crate) fn expiry(&self, engine: &Engine, command: &'static str) -> Result<SetExpiry, CommandError> {
         match self.expiry {
-            Some((unit, value)) => unit.resolve_positive(integer(value)?, now_ms, command).map(SetExpiry::At),
+            Some((unit, value)) => unit.resolve_positive(integer(value)?, engine, command).map(SetExpiry::At),
             None if self.keep_ttl => Ok(SetExpiry::Keep),
             None => Ok(SetExpiry::Clear),
         }

@@ -46,7 +46,7 @@ impl Exchange {
         if let Some(stored) = &offered {
             revalidation::set_conditions(&mut request.headers, &stored.headers);
         }
-        let asked_ms = self.engine().now_ms();
+        let asked_ms = self.engine().date_ms();
         let result = call(handler(request), &mut claim, is_present).await;
 
         let has_failed = result.as_ref().map_or(true, |it| is_present && rules::is_failure(it.status()));
@@ -98,7 +98,7 @@ impl Exchange {
     async fn keep(&self, claim: Option<Claim>, response: Response<Body>, asked_ms: u64) -> Response<Body> {
         let Some(mut claim) = claim else { return response };
         let rules = &self.shared.rules;
-        let now_ms = self.engine().now_ms();
+        let now_ms = self.engine().date_ms();
         let (mut parts, mut body) = response.into_parts();
         let verdict = if has_changed_session(&self.request) {
             Verdict::Forbidden

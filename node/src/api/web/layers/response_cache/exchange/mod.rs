@@ -190,7 +190,7 @@ impl Exchange {
     }
 
     fn answer_if_fresh(&self, entry: &mut CacheLookup) -> Option<Response<Body>> {
-        let now_ms = self.engine().now_ms();
+        let now_ms = self.engine().date_ms();
         let is_usable = |stored: &mut Stored| {
             stored.freshness.stale_for_ms(now_ms).is_none() && stored.freshness.satisfies(self.asked, now_ms)
         };
@@ -204,7 +204,7 @@ impl Exchange {
         window: fn(StaleWindows) -> u64,
     ) -> Option<Response<Body>> {
         let stored = entry.response.as_ref()?;
-        let now_ms = self.engine().now_ms();
+        let now_ms = self.engine().date_ms();
         let is_usable = stored.freshness.stale_for_ms(now_ms)? < window(StaleWindows::of(&stored.headers))
             && stored.freshness.satisfies(self.asked, now_ms);
         let response = is_usable.then(|| answer(stored.clone(), &self.request, now_ms))??;

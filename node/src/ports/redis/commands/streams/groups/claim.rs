@@ -52,7 +52,12 @@ impl Claim {
     }
 
     /// Parses the options of `XCLAIM`, and returns the argument of `LASTID`.
-    fn parse_options(&mut self, options: Args<'_>, now_ms: u64) -> Result<StreamId, CommandError> {
+    fn parse_options(
+        &mut self,
+        options: Args<'_>,
+        now_ms: u64,
+        lead_ms: u64,
+    ) -> Result<StreamId, CommandError> {
         let mut words = options.from(0);
         let mut last_id = StreamId::MIN;
         while let Some(option) = words.next() {
@@ -68,7 +73,7 @@ impl Claim {
                 self.delivered_ms = idle_ms.ok().and_then(|idle_ms| now_ms.checked_sub(idle_ms));
             } else if is("time") {
                 let at_ms = u64::try_from(number(value()?, "TIME option", "XCLAIM")?);
-                self.delivered_ms = at_ms.ok().filter(|at_ms| *at_ms <= now_ms);
+                self.delivered_ms = at_ms.ok().map(|at_ms| at_ms + lead_ms).filter(|at_ms| *at_ms <= now_ms);
             } else if is("retrycount") {
                 self.deliveries = u64::try_from(number(value()?, "RETRYCOUNT option", "XCLAIM")?).ok();
             } else if is("lastid") {
@@ -135,10 +140,11 @@ fn claim_in_group(
 }
 
 pub(crate) fn xclaim(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
+    let lead_ms = session.engine.lead_ms();
     claim_in_group(session, args, |writer| {
         let mut claim = Claim::parse(args, "XCLAIM")?;
         let ids = Vec::from_iter(args.from(5).map_while(|word| id::parse(word).ok()));
-        let last_id = claim.parse_options(args.without(5 + ids.len()), writer.now_ms())?;
+        let last_id = claim.parse_options(args.without(5 + ids.len()), writer.now_ms(), lead_ms)?;
         writer.check_room(args.at(3), ids.len())?;
         writer.cursor.skip_to(last_id);
         let mut claimed = Vec::new();
