@@ -113,7 +113,7 @@ impl Runtime {
                 StopStep::AwaitSuccessor if is_overdue => return Release::AllStop(waited),
                 // The snapshot comes first, because the process may be killed during the handover.
                 _ if must_save && hurried_at.is_some() && self.replica.cluster.lock().may_be_succeeded() => {
-                    saved = self.snapshots.snapshot_at_stop(announced).await;
+                    saved = self.snapshots.snapshot_at_stop(announced, Duration::ZERO).await;
                     must_save = false;
                     hurried_at = None;
                 }

@@ -109,8 +109,11 @@ impl Runtime {
         self.close().await;
         // The nodes that were to stay may have begun their final snapshot before this one closed.
         let is_late = self.replica.cluster.lock().peer_stop_stages().any(StopStage::is_final);
-        let saved =
-            if saves && is_late { self.snapshots.final_snapshot(Instant::now()).await } else { Ok(()) };
+        let saved = if saves && is_late {
+            self.snapshots.final_snapshot(Instant::now(), departure.timeout).await
+        } else {
+            Ok(())
+        };
         let send = async {
             tokio::select! {
                 biased;
@@ -160,7 +163,9 @@ impl Runtime {
         }
         let closed = Instant::now();
         self.reach_together(StopStage::Closed, &mut waited).await;
-        let saved = if saves { self.snapshots.final_snapshot(closed).await } else { Ok(()) };
+        // No handover follows, so its time goes to the snapshot, which is the only copy of the last writes.
+        let saved =
+            if saves { self.snapshots.final_snapshot(closed, departure.timeout).await } else { Ok(()) };
         self.reach_together(StopStage::Saved, &mut waited).await;
 
         // The last writes, the goodbye and the closing of the connections share the rest of the budget.

@@ -398,7 +398,9 @@ async fn load_while_paused_skips_caching_and_respects_invalidations() {
     let nodes =
         cluster_with(1, |users| users.pause_after(1, Duration::from_secs(60)).load_while_paused()).await;
     let cache = nodes[0].cache();
-    assert!(cache.get_with("user:0", || load(None)).await.is_err());
+    for key in ["user:8", "user:9"] {
+        assert!(cache.get_with(key, || load(None)).await.is_err());
+    }
     assert_eq!(
         ask_after(&cache, async || ()).await.1,
         Some("old".into()),

@@ -10,6 +10,7 @@ use object_store::{Certificate, ClientOptions};
 use url::Url;
 
 use super::aws_profile::{Profile, Values};
+use super::client::CountingClient;
 
 const KEYS: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
 /// The variables that set the S3 endpoint, highest precedence first.
@@ -26,8 +27,8 @@ pub(super) fn environment() -> Values {
     texts.filter(|(name, value)| (name.starts_with("AWS_") || name == "HOME") && !value.is_empty()).collect()
 }
 
-/// Reads the shared files and validates the settings. No request is sent.
-pub(super) fn builder(variables: Values) -> Result<AmazonS3Builder, String> {
+/// Reads the shared files and validates the settings. Returns them with a client for the server. No request is sent.
+pub(super) fn builder(variables: Values) -> Result<(AmazonS3Builder, CountingClient), String> {
     let mut settings = Settings(variables);
     let has_credentials =
         settings.has_keys() || settings.has_web_identity() || settings.is_on("AWS_SKIP_SIGNATURE");
@@ -39,13 +40,15 @@ pub(super) fn builder(variables: Values) -> Result<AmazonS3Builder, String> {
     settings.check_credentials()?;
     settings.resolve_endpoints()?;
     settings.check_header_values()?;
-    let builder = AmazonS3Builder::new().with_client_options(settings.client_options()?);
-    Ok(settings.0.into_iter().fold(builder, |builder, (name, value)| {
-        match name.to_ascii_lowercase().parse() {
+    let (options, client) = settings.clients()?;
+    let builder = settings.0.into_iter().fold(
+        AmazonS3Builder::new().with_client_options(options),
+        |builder, (name, value)| match name.to_ascii_lowercase().parse() {
             Ok(key) => builder.with_config(key, value),
             Err(_) => builder,
-        }
-    }))
+        },
+    );
+    Ok((builder, client))
 }
 
 /// All settings, including those from the profile, keyed by environment variable name.
@@ -204,8 +207,22 @@ impl Settings {
         }
     }
 
-    fn client_options(&self) -> Result<ClientOptions, String> {
-        let Some(path) = self.0.get("AWS_CA_BUNDLE") else { return Ok(ClientOptions::new()) };
+    /// Returns the options for the requests for credentials, and the client for the server.
+    fn clients(&self) -> Result<(ClientOptions, CountingClient), String> {
+        if self.has("AWS_PROXY_URL") {
+            return Err("AWS_PROXY_URL is not supported: set HTTPS_PROXY instead".into());
+        }
+        if self.is_on("AWS_ALLOW_INVALID_CERTIFICATES") {
+            return Err("AWS_ALLOW_INVALID_CERTIFICATES is not supported: set AWS_CA_BUNDLE instead".into());
+        }
+        let client = |authorities| {
+            CountingClient::new(authorities, self.is_on("AWS_ALLOW_HTTP")).map_err(|error| {
+                format!("cannot create an HTTP client: {error}; check the system's certificates")
+            })
+        };
+        let Some(path) = self.0.get("AWS_CA_BUNDLE") else {
+            return Ok((ClientOptions::new(), client(Vec::new())?));
+        };
         let unusable = |problem: &dyn std::fmt::Display| {
             format!(
                 "cannot use {path}: {problem}; name a PEM file in AWS_CA_BUNDLE or the profile's ca_bundle"
@@ -216,7 +233,9 @@ impl Settings {
         if roots.is_empty() {
             return Err(unusable(&"it has no certificate"));
         }
-        Ok(roots.into_iter().fold(ClientOptions::new(), ClientOptions::with_root_certificate))
+        let authorities = reqwest::Certificate::from_pem_bundle(&pem).map_err(|error| unusable(&error))?;
+        let options = roots.into_iter().fold(ClientOptions::new(), ClientOptions::with_root_certificate);
+        Ok((options, client(authorities)?))
     }
 }
 
@@ -236,7 +255,7 @@ mod tests {
         fs::write(home.path().join("config"), config).unwrap();
         let variables = format!("HOME={} AWS_CONFIG_FILE=~/config {variables}", home.path().display());
         let pairs = variables.split(' ').filter_map(|pair| pair.split_once('='));
-        builder(pairs.map(|(name, value)| (name.into(), value.into())).collect())
+        builder(pairs.map(|(name, value)| (name.into(), value.into())).collect()).map(|(builder, _)| builder)
     }
 
     #[test]

@@ -3,12 +3,14 @@
 
 mod aws_profile;
 mod aws_settings;
+mod client;
 mod credentials;
 mod replies;
 mod xml;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use std::{fmt, fs, io, iter};
 
@@ -21,7 +23,7 @@ use url::Url;
 
 use self::aws_profile::Values;
 use self::credentials::{NoCredentials, RoleCredentials};
-use self::replies::{CheckingConnector, ErrorReply};
+use self::replies::{CheckingClient, ErrorReply};
 
 const FORMS: &str = "give a folder, file:///folder or s3://bucket/prefix";
 
@@ -50,6 +52,7 @@ pub(crate) struct ObjectLocation {
     /// The root of a local store.
     pub(crate) folder: Option<PathBuf>,
     shown: String,
+    moved_bytes: Arc<AtomicU64>,
 }
 
 impl ObjectLocation {
@@ -89,6 +92,7 @@ impl ObjectLocation {
             prefix: Path::default(),
             folder: Some(folder),
             shown,
+            moved_bytes: Arc::default(),
         })
     }
 
@@ -102,11 +106,9 @@ impl ObjectLocation {
         let shown = format!("s3://{place}");
         let prefix =
             Path::parse(prefix).map_err(|_| format!("{shown}: give a prefix without `//`, `.` or `..`"))?;
-        // reqwest panics without a default crypto provider. A provider that the embedding service installed
-        // is kept.
-        let _ = rumour_transport::certificates::provider().install_default();
-        let mut settings = aws_settings::builder(variables)
-            .map_err(|problem| format!("cannot use {shown}: {problem}"))?
+        let (settings, client) =
+            aws_settings::builder(variables).map_err(|problem| format!("cannot use {shown}: {problem}"))?;
+        let mut settings = settings
             .with_bucket_name(bucket)
             .with_retry(RETRIES)
             // Every S3-compatible server supports the single-object DELETE.
@@ -118,13 +120,25 @@ impl ObjectLocation {
             let provider = Arc::clone(settings.clone().build().map_err(unusable)?.credentials());
             settings = settings.with_credentials(Arc::new(RoleCredentials(provider)));
         }
-        let store = settings.with_http_connector(CheckingConnector).build().map_err(unusable)?;
-        Ok(Self { store: Arc::new(store), prefix, folder: None, shown })
+        let moved_bytes = client.moved_bytes.clone();
+        let store = settings.with_http_connector(CheckingClient(client)).build().map_err(unusable)?;
+        Ok(Self { store: Arc::new(store), prefix, folder: None, shown, moved_bytes })
     }
 
     #[cfg(test)]
     pub(crate) fn in_store(store: impl ObjectStore) -> Self {
-        Self { store: Arc::new(store), prefix: "some/prefix".into(), folder: None, shown: "memory".into() }
+        Self {
+            store: Arc::new(store),
+            prefix: "some/prefix".into(),
+            folder: None,
+            shown: "memory".into(),
+            moved_bytes: Arc::default(),
+        }
+    }
+
+    /// Returns the bytes that have been sent to a bucket or received from it. A folder's are not counted.
+    pub(crate) fn moved_bytes(&self) -> u64 {
+        self.moved_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns the path of the object with exactly this name under the prefix, or `None` if the name is

@@ -11,11 +11,12 @@ use futures_util::TryStreamExt;
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
-    HttpService, ReqwestConnector,
+    HttpService,
 };
 use reqwest::header::{CONTENT_LENGTH, ETAG, HeaderMap, IF_NONE_MATCH, LAST_MODIFIED};
 use reqwest::{Method, StatusCode};
 
+use super::client::CountingClient;
 use super::xml::{element, root_is, usable_listing};
 
 /// The maximum size of a buffered response. It fits a page of 1,000 fully escaped keys of maximum length.
@@ -96,18 +97,15 @@ impl From<ErrorReply> for HttpError {
     }
 }
 
-/// Creates HTTP clients that check every reply.
-#[derive(Debug)]
-pub(super) struct CheckingConnector;
+/// An HTTP client that checks every reply.
+#[derive(Debug, Clone)]
+pub(super) struct CheckingClient(pub(super) CountingClient);
 
-impl HttpConnector for CheckingConnector {
-    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(CheckingClient(ReqwestConnector::default().connect(options)?)))
+impl HttpConnector for CheckingClient {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
     }
 }
-
-#[derive(Debug)]
-struct CheckingClient(HttpClient);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Operation {

@@ -1,7 +1,9 @@
 //! Circuit breakers for sources. After repeated failures, a source is not queried for a while. A single load
 //! then probes whether it has recovered.
+//!
+//! The failures of one key say nothing about the others, so the keys that have failed are paused and probed apart.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,8 +27,44 @@ pub(crate) struct Breaker {
 #[derive(Debug, Default)]
 struct Source {
     failed_in_a_row: u32,
-    /// The time until which the source is not queried.
-    rests_until: Option<Instant>,
+    /// Those of the failures whose key had not failed before.
+    first_failures: u32,
+    /// The keys that have failed since the last success.
+    suspects: BTreeSet<Bytes>,
+    /// The times until which the source is not queried for those keys, and for all others.
+    suspects_rest_until: Option<Instant>,
+    others_rest_until: Option<Instant>,
+}
+
+impl Source {
+    fn handle_failure(&mut self, key: &Bytes, breaker: Breaker, now: Instant) {
+        self.failed_in_a_row = self.failed_in_a_row.saturating_add(1);
+        if self.failed_in_a_row >= breaker.failures {
+            self.suspects_rest_until = Some(now + breaker.pause);
+        }
+        if self.add_suspect(key) {
+            self.first_failures = self.first_failures.saturating_add(1);
+            if self.first_failures >= breaker.failures.max(2) {
+                self.others_rest_until = Some(now + breaker.pause);
+            }
+        }
+    }
+
+    /// Returns whether the key was no suspect yet.
+    fn add_suspect(&mut self, key: &Bytes) -> bool {
+        if self.suspects.len() >= KEYS_LIMIT && !self.suspects.contains(key) {
+            self.suspects.pop_first();
+        }
+        self.suspects.insert(key.clone())
+    }
+
+    fn rests_until(&mut self, key: &[u8]) -> Option<&mut Instant> {
+        if self.suspects.contains(key) {
+            self.suspects_rest_until.as_mut()
+        } else {
+            self.others_rest_until.as_mut()
+        }
+    }
 }
 
 /// The health of one node's sources, by namespace name.
@@ -62,31 +100,39 @@ impl Sources {
             table.keys.pop_first();
         }
         table.keys.insert(key.clone(), now + stand_in);
-        if let Some(Breaker { failures, pause }) = breaker {
-            let source = table.sources.entry(namespace.clone()).or_default();
-            source.failed_in_a_row = source.failed_in_a_row.saturating_add(1);
-            if source.failed_in_a_row >= failures {
-                source.rests_until = Some(now + pause);
-            }
+        if let Some(breaker) = breaker {
+            table.sources.entry(namespace.clone()).or_default().handle_failure(key, breaker, now);
         }
     }
 
-    /// Records that a caller gave up without querying the source, so that another caller may probe it.
-    pub(crate) fn cancel_probe(&self, namespace: &str, now: Instant) {
-        let mut table = self.0.lock();
-        let rests = table.sources.get_mut(namespace).and_then(|source| source.rests_until.as_mut());
-        rests.into_iter().for_each(|until| *until = now);
+    /// Records that a key was in a batch whose failure counts for another key.
+    pub(crate) fn suspect(&self, key: &Bytes, namespace: &Arc<str>) {
+        self.0.lock().sources.entry(namespace.clone()).or_default().add_suspect(key);
     }
 
-    /// Returns the remaining pause of a namespace's source. After the pause, the first caller gets `None` and
+    /// Records that a caller gave up without querying the source, so that another caller may probe it.
+    pub(crate) fn cancel_probe(&self, key: &[u8], namespace: &str, now: Instant) {
+        let mut table = self.0.lock();
+        if let Some(until) = table.sources.get_mut(namespace).and_then(|source| source.rests_until(key)) {
+            *until = now;
+        }
+    }
+
+    /// Returns the remaining pause of a key's source. After the pause, the first caller gets `None` and
     /// may probe the source, while the others keep waiting.
-    pub(crate) fn rests(&self, namespace: &str, breaker: Option<Breaker>, now: Instant) -> Option<Duration> {
+    pub(crate) fn rests(
+        &self,
+        key: &[u8],
+        namespace: &str,
+        breaker: Option<Breaker>,
+        now: Instant,
+    ) -> Option<Duration> {
         let pause = breaker?.pause;
         let mut table = self.0.lock();
-        let source = table.sources.get_mut(namespace)?;
-        let left = source.rests_until?.saturating_duration_since(now);
+        let until = table.sources.get_mut(namespace)?.rests_until(key)?;
+        let left = until.saturating_duration_since(now);
         if left.is_zero() {
-            source.rests_until = Some(now + pause);
+            *until = now + pause;
             return None;
         }
         Some(left)
@@ -116,18 +162,36 @@ mod tests {
         let end = |is_well, now| sources.ended(&"k".into(), &users, is_well, breaker, PAUSE, now);
         for _ in 0..2 {
             end(false, now);
-            assert_eq!(sources.rests("users", breaker, now), None);
+            assert_eq!(sources.rests(b"k", "users", breaker, now), None);
         }
         end(true, now);
         assert!(!sources.has_failed(b"k", now));
         (0..3).for_each(|_| end(false, now));
         assert!(sources.has_failed(b"k", now) && !sources.has_failed(b"k", now + PAUSE));
-        assert_eq!(sources.rests("users", breaker, now), Some(PAUSE));
-        assert_eq!((sources.rests("others", breaker, now), sources.rests("users", None, now)), (None, None));
+        assert_eq!(sources.rests(b"k", "users", breaker, now), Some(PAUSE));
+        assert_eq!(
+            (sources.rests(b"k", "others", breaker, now), sources.rests(b"k", "users", None, now)),
+            (None, None)
+        );
         now += PAUSE;
-        assert_eq!(sources.rests("users", breaker, now), None, "one tries");
-        assert_eq!(sources.rests("users", breaker, now), Some(PAUSE));
+        assert_eq!(sources.rests(b"k", "users", breaker, now), None, "one tries");
+        assert_eq!(sources.rests(b"k", "users", breaker, now), Some(PAUSE));
         end(true, now);
-        assert_eq!(sources.rests("users", breaker, now), None);
+        assert_eq!(sources.rests(b"k", "users", breaker, now), None);
+    }
+
+    #[test]
+    fn only_failures_of_several_keys_pause_the_others() {
+        let (sources, users, mut now) = (Sources::default(), Arc::from("users"), Instant::now());
+        let breaker = Some(Breaker { failures: 2, pause: PAUSE });
+        let fail = |key: &'static str, now| sources.ended(&key.into(), &users, false, breaker, PAUSE, now);
+        let rests =
+            |now| ["bad", "good"].map(|key| sources.rests(key.as_bytes(), "users", breaker, now).is_some());
+        (0..5).for_each(|_| fail("bad", now));
+        assert_eq!(rests(now), [true, false]);
+        fail("other", now);
+        assert_eq!(rests(now), [true, true]);
+        now += PAUSE;
+        assert_eq!(rests(now), [false, false], "a bad key does not use up the probe");
     }
 }

@@ -180,6 +180,7 @@ impl NamespaceSettings {
 
     /// Pauses loading for `pause` after `failures` consecutive failed loads. During the pause, readers
     /// immediately get a stale value or an error. A single load then probes whether the source has recovered.
+    /// The keys that have not failed are paused only once that many different keys have, and at least two.
     /// Each node counts the failures for the keys of which it is the first owner.
     pub fn pause_after(mut self, failures: u32, pause: Duration) -> Self {
         self.breaker = Some(Breaker { failures, pause });

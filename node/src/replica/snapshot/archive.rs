@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use futures_util::{StreamExt, stream};
 use rumour_transport::NodeId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::envelope::{self, Unreadable};
 use super::{
@@ -28,8 +29,9 @@ const FINAL: &str = "final";
 const KEPT: &str = "kept";
 /// The number of the file in which a writer records its reign. No manifest lists it, so earlier releases ignore it.
 pub(crate) const REIGN_PART: u32 = u32::MAX;
-/// Timeout for a storage operation on one file.
+/// How long a storage operation may make no progress.
 pub(crate) const STORAGE_TIMEOUT: Duration = Duration::from_secs(60);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const CREATE_ATTEMPTS: u32 = 4;
 /// Delay after the first attempt. It grows with each attempt.
 const CREATE_PAUSE: Duration = Duration::from_millis(100);
@@ -340,15 +342,34 @@ impl Archive {
                 "the storage keeps reporting a conflict and stores nothing; try again later",
             ))
         };
-        in_time(create).await.map_err(|error| self.failed("write", name, &error))?;
+        self.unless_stalled(create).await.map_err(|error| self.failed("write", name, &error))?;
         Ok(file)
     }
 
     async fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, SnapshotError> {
-        in_time(self.settings.storage.read(name, range)).await.map_err(|error| match error.kind() {
-            ErrorKind::NotFound => self.unreadable(name, Unreadable::Missing),
-            _ => self.failed("read", name, &error),
+        self.unless_stalled(self.settings.storage.read(name, range)).await.map_err(|error| {
+            match error.kind() {
+                ErrorKind::NotFound => self.unreadable(name, Unreadable::Missing),
+                _ => self.failed("read", name, &error),
+            }
         })
+    }
+
+    /// Runs a transfer for as long as the storage makes progress.
+    async fn unless_stalled<T>(&self, transfer: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+        let storage = &self.settings.storage;
+        let mut transfer = pin!(transfer);
+        let mut progress = storage.progress();
+        let mut moved_at = Instant::now();
+        while moved_at.elapsed() < STORAGE_TIMEOUT {
+            if let Ok(result) = timeout(PROGRESS_INTERVAL, transfer.as_mut()).await {
+                return result;
+            }
+            if std::mem::replace(&mut progress, storage.progress()) != progress {
+                moved_at = Instant::now();
+            }
+        }
+        Err(ErrorKind::TimedOut.into())
     }
 
     fn failed(&self, to: &str, name: &str, error: &io::Error) -> SnapshotError {

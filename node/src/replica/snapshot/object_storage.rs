@@ -140,6 +140,10 @@ impl SnapshotStorage for ObjectStorage {
         }
         Ok(())
     }
+
+    fn progress(&self) -> u64 {
+        self.location.moved_bytes()
+    }
 }
 
 impl fmt::Display for ObjectStorage {

@@ -27,4 +27,9 @@ pub trait SnapshotStorage: Display + Send + Sync + 'static {
 
     /// Removes a folder and its contents, if it exists.
     async fn remove_folder(&self, folder: &str) -> io::Result<()>;
+
+    /// Returns a count that rises while files are being read or created, if the storage can observe that.
+    fn progress(&self) -> u64 {
+        0
+    }
 }

@@ -128,7 +128,11 @@ impl AttachedSource {
         while let Some(batch) = batches.pop() {
             match self.load_batch(batch).await {
                 Ok(values) => results.extend(values.into_iter().map(Ok)),
-                Err(error) if error.is_transient() => {
+                // The failure of one key is no outage, unless the key before it has failed too.
+                Err(error)
+                    if error.is_transient()
+                        && (batch.len() > 1 || matches!(results.last(), Some(Err(_)))) =>
+                {
                     results.resize(keys.len(), Err(error));
                     break;
                 }

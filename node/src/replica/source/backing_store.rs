@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, stream};
 use rumour_crdt::{Hlc, Stamp};
 
 /// Number of concurrent loads in the default implementation of [`BackingStore::load_many`].
@@ -26,7 +26,19 @@ pub trait BackingStore: Send + Sync + 'static {
     /// pause the source.
     async fn load_many(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, SourceError> {
         let loads: Vec<_> = keys.iter().map(|key| self.load(key)).collect();
-        stream::iter(loads).buffered(LOAD_CONCURRENCY).try_collect().await
+        let mut results = stream::iter(loads).buffered(LOAD_CONCURRENCY);
+        let mut values = Vec::with_capacity(keys.len());
+        while let Some(result) = results.next().await {
+            match result {
+                Ok(value) => values.push(value),
+                // Other keys load, so the source is not down, and the node should split the batch.
+                Err(error) if !values.is_empty() || matches!(results.next().await, Some(Ok(_))) => {
+                    return Err(SourceError::permanent(error));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(values)
     }
 
     /// Writes up to 256 distinct keys, and returns a result for each, in order. If the whole batch fails

@@ -160,7 +160,7 @@ impl Loader<'_> {
         }
         let namespace = self.replica.namespaces.now().of(key);
         let breaker = self.replica.namespaces.now().loading(key).breaker;
-        let left = self.loading.sources.rests(&namespace, breaker, now)?;
+        let left = self.loading.sources.rests(key, &namespace, breaker, now)?;
         let left_alone = || {
             let reason = format!("its source has failed repeatedly; the next attempt is in {left:.0?}");
             LoadOutcome::Failed(reason)
@@ -277,9 +277,12 @@ impl Loader<'_> {
         let rules = self.replica.namespaces.now().loading(&ended.key);
         let namespace = self.replica.namespaces.now().of(&ended.key);
         if outcome == LoadOutcome::Lost {
-            self.loading.sources.cancel_probe(&namespace, now);
+            self.loading.sources.cancel_probe(&ended.key, &namespace, now);
         } else {
-            let breaker = rules.breaker.filter(|_| !outcome.is_repeated_failure());
+            let mut breaker = rules.breaker;
+            if breaker.take_if(|_| outcome.is_repeated_failure()).is_some() {
+                self.loading.sources.suspect(&ended.key, &namespace);
+            }
             self.loading.sources.ended(&ended.key, &namespace, !has_failed, breaker, SOURCE_BACKOFF, now);
         }
         if let Some(value) = self.stale_value(&ended.key, ended.begun.after).filter(|_| has_failed) {

@@ -25,18 +25,29 @@ impl Snapshots {
         self.round.lock().is_some()
     }
 
-    /// Takes a snapshot that has all writes from before `since`, unless another node does.
-    pub(in crate::runtime) async fn snapshot_at_stop(self: &Arc<Self>, since: Instant) -> Outcome<()> {
+    /// Takes a snapshot that has all writes from before `since`, unless another node does. It waits for a failing
+    /// storage for `outage_limit`.
+    pub(in crate::runtime) async fn snapshot_at_stop(
+        self: &Arc<Self>,
+        since: Instant,
+        outage_limit: Duration,
+    ) -> Outcome<()> {
         tracing::info!("taking a snapshot before the node stops");
         let snapshots = self.clone();
-        self.detached(async move { snapshots.snapshot_after(since, SnapshotReason::Stop).await.map(drop) })
-            .await
+        self.detached(async move {
+            snapshots.snapshot_after(since, SnapshotReason::Stop, outage_limit).await.map(drop)
+        })
+        .await
     }
 
     /// Takes the snapshot with which all connected nodes stop. This node has refused writes since `closed`.
-    pub(in crate::runtime) async fn final_snapshot(self: &Arc<Self>, closed: Instant) -> Outcome<()> {
+    pub(in crate::runtime) async fn final_snapshot(
+        self: &Arc<Self>,
+        closed: Instant,
+        outage_limit: Duration,
+    ) -> Outcome<()> {
         let is_early = self.replica.cluster.lock().unclosed_member().is_some();
-        self.snapshot_at_stop(closed).await?;
+        self.snapshot_at_stop(closed, outage_limit).await?;
         if self.replica.cluster.lock().do_all_members_stop() {
             if let Some(late) = self.replica.cluster.lock().unclosed_member() {
                 return Err(SnapshotError::Unavailable(format!(
@@ -44,7 +55,7 @@ impl Snapshots {
                 )));
             }
             if is_early {
-                self.snapshot_at_stop(Instant::now()).await?;
+                self.snapshot_at_stop(Instant::now(), outage_limit).await?;
             }
             self.mark_final().await;
         }

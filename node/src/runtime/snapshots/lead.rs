@@ -28,6 +28,8 @@ const CHANGES_LIMIT: usize = 8;
 /// How long to wait for rounds that other nodes lead.
 const BUSY_LIMIT: Duration = Duration::from_secs(6 * 3600);
 const TICK: Duration = Duration::from_millis(250);
+/// The pause between two rounds while the storage fails.
+const OUTAGE_PAUSE: Duration = Duration::from_secs(1);
 /// Delay before retrying a failed scheduled snapshot, unless the schedule's interval is shorter.
 const RETRY: Duration = Duration::from_secs(60);
 
@@ -48,7 +50,7 @@ impl Snapshots {
                 () = self.outgrown(), if !has_failed => since = Instant::now(),
             }
             // A round that another node has led in the meantime counts too.
-            let taken = self.snapshot_after(since, SnapshotReason::Regular).await;
+            let taken = self.snapshot_after(since, SnapshotReason::Regular, Duration::ZERO).await;
             has_failed = taken.is_err();
             pause = match taken {
                 Ok(_) => self
@@ -76,11 +78,13 @@ impl Snapshots {
         }
     }
 
-    /// Returns a snapshot that began after `since`, leading a round unless another node already has.
+    /// Returns a snapshot that began after `since`, leading a round unless another node already has. If the storage
+    /// fails, the round is repeated for `outage_limit`.
     pub(super) async fn snapshot_after(
         self: &Arc<Self>,
         since: Instant,
         occasion: SnapshotReason,
+        outage_limit: Duration,
     ) -> Outcome<SnapshotInfo> {
         self.archive()?;
         let latest_round = match occasion {
@@ -90,6 +94,7 @@ impl Snapshots {
         let _leading = self.leading.lock().await;
         let asked = Instant::now();
         let mut attempts = Attempts::default();
+        let mut outage_began = None;
         let error = loop {
             let is_there = latest_round.lock().is_some_and(|(joined, _)| joined > since);
             if let Some(latest) = self.status.lock().latest.clone().filter(|_| is_there) {
@@ -102,6 +107,12 @@ impl Snapshots {
                 Err(SnapshotError::Unavailable(_))
                     if attempts.failing_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE => {}
                 Err(SnapshotError::Storage(_)) if attempts.failed.len() > failed_before => continue,
+                Err(SnapshotError::Storage(_))
+                    if outage_began.get_or_insert_with(Instant::now).elapsed() < outage_limit =>
+                {
+                    attempts = Attempts::default();
+                    sleep(OUTAGE_PAUSE).await;
+                }
                 Err(error) => break error,
             }
             let pause = TICK.mul_f64(self.peers.rng.lock().random_range(0.5..1.5));

@@ -203,7 +203,7 @@ impl Snapshots {
         let waiting = self.leading.clone();
         self.detached(async move {
             let _waiting = waiting;
-            snapshots.snapshot_after(asked, SnapshotReason::Regular).await
+            snapshots.snapshot_after(asked, SnapshotReason::Regular, Duration::ZERO).await
         })
     }
 

@@ -13,9 +13,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Outcome, Snapshots};
 use crate::base::database::{JOURNAL, database_of};
+use crate::base::timeouts::STALL_TIMEOUT;
 use crate::base::worker;
 use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
+use crate::protocols::reads::is_transferring;
 use crate::replica::Replica;
 use crate::replica::progress::ANY_WRITER;
 use crate::replica::snapshot::protocol::Reply;
@@ -29,7 +31,7 @@ const PART_BYTES: usize = 8 * 1024 * 1024;
 const COPIES_PER_YIELD: usize = 256;
 /// Number of keys that are read from disk concurrently and held in memory together.
 const CONCURRENT_READS: usize = 16;
-/// Time limit for fetching the data that the other nodes held when the round began.
+/// Time limit for fetching the data that the other nodes held when the round began, unless that is still arriving.
 const SYNC_LIMIT: Duration = Duration::from_secs(120);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a waiting cut asks for a sync, which brings the writes that a log has dropped.
@@ -337,7 +339,10 @@ impl Snapshots {
             }
             let mut peers = self.parties();
             peers.retain(|party| lacking.contains(&party.incarnation));
-            if peers.len() < lacking.len() || began.elapsed() > SYNC_LIMIT {
+            let is_arriving = || {
+                peers.iter().flat_map(|party| &party.peer).any(|peer| is_transferring(peer, STALL_TIMEOUT))
+            };
+            if peers.len() < lacking.len() || began.elapsed() > SYNC_LIMIT && !is_arriving() {
                 return Err(SnapshotError::Unavailable(format!(
                     "{} cannot sync with all other members: run `rumour members` on that node",
                     self.peers.me.node

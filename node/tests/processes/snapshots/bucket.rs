@@ -1,9 +1,11 @@
 //! Tests of snapshots and sources in a bucket that misbehaves or holds foreign objects.
 
 use std::process::Output;
+use std::time::Duration;
 
 use super::mock_s3::{MockS3, Response};
 use super::{alone, save};
+use crate::shared::random::Random;
 use crate::support::{Node, Reply, Spec, TempDir, finish, one_line, rumour};
 
 const LOCATION: &str = "s3://bucket/saved";
@@ -65,6 +67,62 @@ fn a_put_that_stored_nothing_is_retried_or_fails_the_snapshot() {
         s3.heal();
     }
     assert_eq!(restarted(&s3, node).say("GET key"), Reply::bulk("200"));
+}
+
+#[test]
+fn last_snapshot_outlasts_an_outage_of_the_bucket() {
+    let (s3, dir) = (MockS3::start(), TempDir::new());
+    let mut node = with_snapshots(&s3, &dir);
+    node.say("SET key last");
+    for method in ["GET", "PUT"] {
+        s3.fail(method, "", usize::MAX, Response::error(503, "SlowDown"));
+    }
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            std::thread::sleep(Duration::from_secs(8));
+            s3.heal();
+        });
+        assert_eq!(node.terminate(), Some(0));
+    });
+    assert_eq!(s3.serve_node(&node.spec).say("GET key"), Reply::bulk("last"));
+}
+
+#[test]
+#[ignore = "takes two and a half minutes"]
+fn release_only_slow_transfer_is_no_failure() {
+    let (s3, dir) = (MockS3::start(), TempDir::new());
+    let mut node = with_snapshots(&s3, &dir);
+    let mut random = Random(1);
+    for key in 0..7 {
+        assert_eq!(node.client().call(&[b"SET", &[key], &random.bytes(1 << 20)]), Reply::ok());
+    }
+    s3.slow_down_parts(Duration::from_secs(70));
+    node.say("BGSAVE");
+    node.wait_status(Duration::from_secs(100), |status| status["snapshots"]["taken"] == 1);
+    node.kill();
+    let node = node.spec.start_as(|command| s3.configure(command));
+    node.wait_ready(Duration::from_secs(100));
+    assert_eq!(node.say("DBSIZE"), Reply::Number(7));
+}
+
+#[test]
+fn failing_object_pauses_no_other_key() {
+    let (s3, dir) = (MockS3::start(), TempDir::new());
+    let namespace = "[[namespaces]]\nname = 'users'\nprefix = 'user:'\npause_after = 2";
+    dir.write(
+        "rumour.toml",
+        &format!("{namespace}\n[[sources]]\nnamespace = 'users'\nurl = 's3://bucket/users'"),
+    );
+    let node = s3.serve_node(&alone(&dir));
+    s3.fail("GET", "users/bad", usize::MAX, Response::error(403, "AccessDenied"));
+    for round in 0..4 {
+        s3.insert(&format!("users/{round}"), Response::object("good"));
+        for command in ["GET user:bad", "GET user:bad", &format!("MGET user:a{round} user:bad user:c{round}")]
+        {
+            node.say(command).error();
+        }
+        assert_eq!(node.say(&format!("GET user:{round}")), Reply::bulk("good"));
+    }
 }
 
 #[test]

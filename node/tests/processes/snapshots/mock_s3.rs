@@ -5,6 +5,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -12,6 +13,7 @@ use crate::support::{Node, Spec, local};
 
 /// Keys per page of a listing. Small, so that every listing has several pages.
 const PAGE_KEYS: usize = 4;
+const TRANSFER_STEPS: u32 = 20;
 
 pub(super) struct MockS3 {
     addr: SocketAddr,
@@ -23,6 +25,8 @@ struct State {
     objects: BTreeMap<String, Response>,
     faults: Vec<Fault>,
     requests: Vec<Request>,
+    /// The time that the body of each part takes, in either direction.
+    part_time: Duration,
 }
 
 #[derive(Debug, Clone)]
@@ -120,6 +124,10 @@ impl MockS3 {
         self.state.lock().faults.push(Fault { method, target, times, response });
     }
 
+    pub(super) fn slow_down_parts(&self, time: Duration) {
+        self.state.lock().part_time = time;
+    }
+
     pub(super) fn heal(&self) {
         self.state.lock().faults.clear();
     }
@@ -146,13 +154,24 @@ fn serve(mut stream: &TcpStream, state: &Mutex<State>) -> io::Result<()> {
     let request = Request { line, headers: lines.filter_map(header).collect() };
     let mut body =
         vec![0; request.headers.get("content-length").and_then(|text| text.parse().ok()).unwrap_or(0)];
-    reader.read_exact(&mut body)?;
+    let time = if request.line.ends_with("-00000.part") { state.lock().part_time } else { Duration::ZERO };
+    let step = body.len().div_ceil(TRANSFER_STEPS as usize).max(1);
+    for chunk in body.chunks_mut(step) {
+        std::thread::sleep(time / TRANSFER_STEPS);
+        reader.read_exact(chunk)?;
+    }
     let Response { status, headers, body } = state.lock().answer(&request, body);
     let head = format!(
         "HTTP/1.1 {status} -\r\n{headers}content-length: {}\r\nconnection: close\r\n\r\n",
         body.len()
     );
-    stream.write_all(&[head.as_bytes(), if request.line.starts_with("HEAD") { &[] } else { &body }].concat())
+    stream.write_all(head.as_bytes())?;
+    let body = if request.line.starts_with("HEAD") { &[] } else { &body[..] };
+    for chunk in body.chunks(body.len().div_ceil(TRANSFER_STEPS as usize).max(1)) {
+        std::thread::sleep(time / TRANSFER_STEPS);
+        stream.write_all(chunk)?;
+    }
+    Ok(())
 }
 
 impl State {

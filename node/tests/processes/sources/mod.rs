@@ -211,7 +211,9 @@ fn queued_write_is_readable_while_the_source_is_paused() {
     assert_eq!(client.say("SET user:3 eve"), Reply::ok());
     assert_eq!(client.say("FLUSHALL"), Reply::ok());
     database.stop();
-    assert!(matches!(client.say("GET user:1"), Reply::Error(_)));
+    for read in ["GET user:1", "GET user:2"] {
+        assert!(matches!(client.say(read), Reply::Error(_)));
+    }
     assert_eq!(client.say("GET user:3"), Reply::bulk("eve"));
 }
 
