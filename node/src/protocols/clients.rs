@@ -169,7 +169,7 @@ impl ClientService {
     /// Records at every member that a client at `host` is about to connect to a replica.
     pub(crate) async fn share_replica_lookup(&self, host: IpAddr) {
         // A client on this machine reaches the advertised ports from the machine's own address.
-        let source = if host.to_canonical().is_loopback() { self.peers.me.addr.ip() } else { host };
+        let source = if host.to_canonical().is_loopback() { self.peers.addr().ip() } else { host };
         for address in [host, source] {
             self.lookups.lock().add(address, Instant::now());
         }

@@ -153,7 +153,7 @@ pub(crate) struct Config {
     pub(crate) cluster: ClusterName,
     pub(crate) credentials: Credentials,
     pub(crate) listen: SocketAddr,
-    pub(crate) advertise: Option<SocketAddr>,
+    pub(crate) advertise: Option<String>,
     pub(crate) network: NetworkOptions,
     pub(crate) seeds: Vec<String>,
     pub(crate) bootstrap_expect: Option<NonZeroUsize>,

@@ -193,7 +193,8 @@ impl Runtime {
         let mut members =
             if is_lite(to.incarnation) { self.peers.connected() } else { self.peers.connected_owners() };
         members.retain(|member| self.peers.shares_addresses_with(member.node()));
-        let members = members.iter().map(Peer::info).map(|info| (info.node.clone(), info.addr));
+        let addr_of = |info: &PeerInfo| self.peers.view.lock().addr_of(info);
+        let members = members.iter().map(Peer::info).map(|info| (info.node.clone(), addr_of(info)));
         let clock = self.replica.clock.send_time();
         let mut owners =
             self.replica.progress().publish_table(ActorId::new(to.incarnation), Instant::now(), clock);

@@ -11,7 +11,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::Runtime;
 use crate::cluster::gossip::{
-    MemberState, Reported, ViewEvent, digest_bytes, facts, publish_client_addrs, read_members,
+    MemberState, Reported, ViewEvent, digest_bytes, facts, publish_addrs, read_members,
 };
 use crate::replica::error::NodeError;
 use crate::replica::report::events::Event;
@@ -34,11 +34,12 @@ impl Runtime {
                 }
                 _ = tick.tick() => {}
             }
-            let redis = self.replica.status.redis(self.me.addr.ip());
-            let sentinel = self.replica.status.sentinel(self.me.addr.ip());
+            let addr = self.peers.addr();
+            let redis = self.replica.status.redis(addr.ip());
+            let sentinel = self.replica.status.sentinel(addr.ip());
             let seen = gossip
                 .with_chitchat(|chitchat| {
-                    publish_client_addrs(chitchat, [redis.as_ref(), sentinel.as_ref()]);
+                    publish_addrs(chitchat, addr, [redis.as_ref(), sentinel.as_ref()]);
                     self.gossip_bytes.store(digest_bytes(chitchat), Relaxed);
                     read_members(chitchat)
                 })

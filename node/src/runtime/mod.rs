@@ -4,6 +4,7 @@
 //!
 //! Tasks never decide: decisions belong in the plain structs of the folders below, which are given the time.
 
+mod address;
 pub(crate) mod builder;
 mod certificate;
 mod change_detector;

@@ -168,7 +168,7 @@ impl Node {
     /// Returns the address at which peers reach this node. Other nodes can use it as their seed.
     #[must_use]
     pub fn addr(&self) -> SocketAddr {
-        self.runtime.me.addr
+        self.runtime.peers.addr()
     }
 
     /// Returns every entry on this node, including tombstones, in key order. Copies the whole store, so use

@@ -1,6 +1,6 @@
 //! Starting a node: identity, socket, gossip, tasks.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -12,6 +12,7 @@ use rumour_crdt::DigestKey;
 use rumour_transport::{Binding, Transport, TransportConfig};
 use tokio::sync::{Notify, mpsc, watch};
 
+use super::address::AddressSource;
 use super::clocks::ClockMonitor;
 use super::handler::Inbox;
 use super::seeds::AddressBook;
@@ -56,7 +57,8 @@ impl Runtime {
         let expiry = certificate::expiry(&config.credentials, &identity);
         let digest_key = DigestKey::new(&identity.digest_secret());
         let binding = environment.binding.clone().unwrap_or(Binding::Udp(config.listen));
-        let advertise = advertised(&config);
+        let address_source = AddressSource::of(&config);
+        let advertise = address_source.first_address(&config.seeds).await;
         let transport_config = TransportConfig::new(identity, config.cluster.clone(), advertise, binding)
             .started(incarnation, started_ms);
         check_sources(&config.sources).await?;
@@ -123,6 +125,7 @@ impl Runtime {
         runtime.start_gossip(config.cluster.as_str(), gossip_out).await?;
         runtime.peers.spawn(runtime.clone().members_loop());
         runtime.peers.spawn(runtime.clone().seed_loop());
+        runtime.peers.spawn(runtime.clone().address_loop(address_source));
         runtime.peers.spawn(runtime.clone().dial_loop());
         runtime.peers.spawn(runtime.clone().sync_loop(kicked));
         runtime.peers.spawn(runtime.clocks.clone().run());
@@ -241,38 +244,4 @@ fn cluster(config: &Config, incarnation: u64) -> ClusterConfig {
             locks: config.locks.clone(),
         },
     )
-}
-
-/// Returns the address to advertise: the configured one, else the listen address, else that of the interface
-/// that routes to the first seed.
-fn advertised(config: &Config) -> SocketAddr {
-    if let Some(addr) = config.advertise {
-        return addr;
-    }
-    if !config.listen.ip().is_unspecified() {
-        return config.listen;
-    }
-    let seed = config.seeds.iter().find_map(|seed| seed.parse::<SocketAddr>().ok());
-    let ip = route_to(seed, config.listen.is_ipv6()).unwrap_or_else(|| {
-        tracing::warn!(
-            "no network route: peers on other hosts cannot reach this node unless it advertises an address"
-        );
-        if config.listen.is_ipv6() { Ipv6Addr::LOCALHOST.into() } else { Ipv4Addr::LOCALHOST.into() }
-    });
-    SocketAddr::new(ip, config.listen.port())
-}
-
-/// The local address that packets to `seed` leave from. Connecting a UDP socket sends nothing.
-fn route_to(seed: Option<SocketAddr>, ipv6: bool) -> Option<IpAddr> {
-    // These addresses are reserved for documentation, so they use the default route.
-    let elsewhere: SocketAddr = if ipv6 {
-        (Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1), 9).into()
-    } else {
-        (Ipv4Addr::new(192, 0, 2, 1), 9).into()
-    };
-    let to = seed.unwrap_or(elsewhere);
-    let any: IpAddr = if to.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0)).ok()?;
-    socket.connect(to).ok()?;
-    Some(socket.local_addr().ok()?.ip())
 }

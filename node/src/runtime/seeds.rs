@@ -17,7 +17,7 @@ use crate::cluster::gossip::{DialPlan, SeedWait, WaitState};
 /// Time between two lookups of a name.
 const RESOLVE_PAUSE: Duration = Duration::from_secs(2);
 /// The time after which the first lookup of a name is reported as slow.
-const SLOW_LOOKUP: Duration = Duration::from_secs(3);
+pub(super) const SLOW_LOOKUP: Duration = Duration::from_secs(3);
 /// How long a start waits for the first lookups. A resolver usually gives each silent name server 5 s.
 const FIRST_LOOKUP_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long a node without other seeds listens before it founds a cluster. Former peers dial it every second.
@@ -220,7 +220,10 @@ impl Seed {
 
 /// Returns the addresses that a socket bound to `local` can send to. An IPv4 socket cannot reach IPv6
 /// addresses.
-fn reachable(local: Option<SocketAddr>, addrs: impl Iterator<Item = SocketAddr>) -> Vec<SocketAddr> {
+pub(super) fn reachable(
+    local: Option<SocketAddr>,
+    addrs: impl Iterator<Item = SocketAddr>,
+) -> Vec<SocketAddr> {
     let ipv4_only = local.is_some_and(|local| local.is_ipv4());
     let mut seen = BTreeSet::new();
     addrs.filter(|addr| (addr.is_ipv4() || !ipv4_only) && seen.insert(*addr)).take(ADDRESSES_LIMIT).collect()

@@ -69,7 +69,7 @@ impl Runtime {
 
     /// Returns whether an address leads to this node, or to a connected one that has reported its cluster.
     fn has_answer_from(&self, addr: SocketAddr) -> bool {
-        let is_own = addr == self.me.addr || self.addresses.own_addrs.lock().contains(&addr);
+        let is_own = addr == self.peers.addr() || self.addresses.own_addrs.lock().contains(&addr);
         is_own || self.met_node_at(addr).is_some()
     }
 

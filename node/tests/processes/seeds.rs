@@ -40,6 +40,22 @@ fn slow_answer_of_a_name_server_is_used() {
 }
 
 #[test]
+fn advertised_name_is_followed_to_its_new_address() {
+    let dir = TempDir::new();
+    let names = Names::new(&dir);
+    names.lead_to(&["127.0.0.2"]);
+    let first = Spec::keyed(&dir, "a").serve();
+    let spec = Spec::keyed(&dir, "b").seed(first.spec.peer());
+    let port = spec.peer();
+    let spec = spec.replacing("--listen", &format!("0.0.0.0:{port}"));
+    let _second = names.start(&spec.with("--advertise", &format!("b.test:{port}")));
+    for ip in ["127.0.0.2", "127.0.0.3"] {
+        names.lead_to(&[ip]);
+        first.wait_status(PATIENCE, |status| status["members"][1]["addr"] == format!("{ip}:{port}"));
+    }
+}
+
+#[test]
 fn new_nodes_found_no_cluster_while_a_name_server_may_name_theirs() {
     let dir = TempDir::new();
     let names = Names::slow(&dir);

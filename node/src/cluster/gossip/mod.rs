@@ -16,7 +16,7 @@ pub use redis_addr::{InvalidRedisAddr, RedisAddr};
 #[cfg(test)]
 pub(crate) use scuttlebutt::encode_syn;
 pub(crate) use scuttlebutt::{
-    GossipTransport, SendGossip, digest_bytes, facts, gossip_config, publish_client_addrs, read_members,
+    GossipTransport, SendGossip, digest_bytes, facts, gossip_config, publish_addrs, read_members,
 };
 pub(crate) use seed_wait::{SeedWait, SilentNode, WaitState};
 pub use view::{Member, MemberState};

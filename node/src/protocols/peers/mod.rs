@@ -36,6 +36,8 @@ const _: () = assert!(rumour_transport::PROTOCOL_VERSION - 1 == VERSION_6, "reti
 /// What every service needs in order to talk to peers.
 pub(crate) struct Peers {
     pub(crate) me: PeerInfo,
+    /// The address at which peers reach this node now. That of `me` is the first one.
+    addr: Mutex<SocketAddr>,
     pub(crate) replica: Arc<Replica>,
     /// The running node owns the transport. Once it is gone, no peer is connected.
     transport: Weak<Transport>,
@@ -74,7 +76,22 @@ impl Peers {
         let silent = Jobs::default();
         let banned = Mutex::default();
         let fences = fence::Fences::default();
-        Self { me, replica, transport, view, rng, observer, started, stop, fences, process, silent, banned }
+        let addr = Mutex::new(me.addr);
+        Self {
+            me,
+            addr,
+            replica,
+            transport,
+            view,
+            rng,
+            observer,
+            started,
+            stop,
+            fences,
+            process,
+            silent,
+            banned,
+        }
     }
 
     /// Returns all connected peers, including those that have not reported their cluster yet.
@@ -140,6 +157,14 @@ impl Peers {
         peer.ok_or(PeerError::Disconnected)
     }
 
+    pub(crate) fn addr(&self) -> SocketAddr {
+        *self.addr.lock()
+    }
+
+    pub(crate) fn set_addr(&self, addr: SocketAddr) {
+        *self.addr.lock() = addr;
+    }
+
     /// Returns the members as this node sees them, including itself, ordered by name.
     pub(crate) fn members(&self) -> Vec<Member> {
         let mut members: Vec<Member> = self.view.lock().peers().collect();
@@ -152,11 +177,11 @@ impl Peers {
         }
         members.push(Member {
             node: self.me.node.clone(),
-            addr: self.me.addr,
+            addr: self.addr(),
             incarnation: self.me.incarnation,
             started_ms: self.me.started_ms,
             state: self.replica.phase.state(),
-            redis: self.replica.status.redis(self.me.addr.ip()),
+            redis: self.replica.status.redis(self.addr().ip()),
             connected_ms: None,
         });
         members.sort_by(|a, b| a.node.cmp(&b.node));

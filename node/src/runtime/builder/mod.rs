@@ -135,9 +135,8 @@ impl NodeBuilder {
         self
     }
 
-    /// Sets the address and port at which peers reach this node, for example behind NAT. Defaults to the
-    /// listen address or, if the node listens on all addresses, to the address of the interface that routes
-    /// to the first seed.
+    /// Sets the address or host name, and the port, at which peers reach this node, for example behind NAT. Defaults
+    /// to the listen address or, if the node listens on all addresses, to that of the interface that leads to the seeds.
     pub fn advertise(mut self, addr: impl Into<String>) -> Self {
         self.advertise = Some(addr.into());
         self

@@ -42,15 +42,13 @@ impl NodeBuilder {
             None => ClusterName::default(),
             Some(text) => text.parse().map_err(|error| invalid("cluster name", text, &error))?,
         };
-        let parse_addr = |what: &str, text: &str| {
-            text.parse::<SocketAddr>()
-                .map_err(|_| invalid(what, text, &"expected an address such as 10.0.0.1:7400 or [::1]:7400"))
-        };
-        let listen = parse_addr("listen address", self.listen.as_deref().unwrap_or("0.0.0.0:7400"))?;
-        let advertise =
-            self.advertise.as_deref().map(|text| parse_addr("advertise address", text)).transpose()?;
-        if let Some(addr) = advertise.filter(|addr| addr.ip().is_unspecified()) {
-            return Err(invalid("advertise address", &addr.to_string(), &"peers cannot reach this address"));
+        let listen = self.listen.as_deref().unwrap_or("0.0.0.0:7400");
+        let listen = listen.parse::<SocketAddr>().map_err(|_| {
+            invalid("listen address", listen, &"expected an address such as 10.0.0.1:7400 or [::1]:7400")
+        })?;
+        let advertise = self.advertise.take();
+        if let Some(text) = &advertise {
+            check_advertised(text).map_err(|why| invalid("advertise address", text, &why))?;
         }
         for seed in &self.seeds {
             check_seed(seed).map_err(|why| invalid("seed", seed, &why))?;
@@ -202,6 +200,16 @@ fn attach(
 }
 
 /// Checks that a seed is a socket address or `host:port`. The host is not resolved until it is dialed.
+fn check_advertised(text: &str) -> Result<(), &'static str> {
+    match text.parse::<SocketAddr>() {
+        Ok(addr) if addr.ip().is_unspecified() => Err("peers cannot reach this address"),
+        Ok(_) => Ok(()),
+        Err(_) => {
+            check_seed(text).map_err(|_| "expected an address such as 10.0.0.1:7400 or host.example:7400")
+        }
+    }
+}
+
 fn check_seed(seed: &str) -> Result<(), &'static str> {
     if seed.parse::<SocketAddr>().is_ok_and(|addr| addr.port() > 0) {
         return Ok(());

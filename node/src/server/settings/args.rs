@@ -43,7 +43,7 @@ pub struct RunArgs {
     /// UDP address for peers, or a port on all interfaces [default: 0.0.0.0:7400]
     #[arg(long, env = "RUMOUR_LISTEN", value_name = "ADDR", value_parser = Trimmed(String::from_str))]
     pub listen: Option<String>,
-    /// Address at which peers reach this node, if it differs from the listen address
+    /// Address or host name, with the port, at which peers reach this node, if it differs from the listen address
     #[arg(long, env = "RUMOUR_ADVERTISE", value_name = "ADDR", value_parser = Trimmed(String::from_str))]
     pub advertise: Option<String>,
     /// Congestion controller for traffic to peers. Try bbr on long links that lose packets; it is experimental,

@@ -41,6 +41,8 @@ const KEY_STATE: &str = "state";
 const KEY_STARTED: &str = "started";
 const KEY_REDIS: &str = "redis";
 const KEY_SENTINEL: &str = "sentinel";
+/// The address of the peer port, if it has changed since the start.
+const KEY_ADDR: &str = "addr";
 
 /// A callback that sends a gossip message to the peer at an address. It must not block, and may drop the
 /// message.
@@ -57,8 +59,17 @@ pub(crate) fn facts(reported: Reported, started_ms: u64) -> Vec<(String, String)
     vec![(KEY_STATE.into(), state.into()), (KEY_STARTED.into(), started_ms.to_string())]
 }
 
-/// Publishes the addresses of this node's Redis and Sentinel ports. Publishing an unchanged address is a no-op.
-pub(crate) fn publish_client_addrs(chitchat: &mut Chitchat, [redis, sentinel]: [Option<&RedisAddr>; 2]) {
+/// Publishes the addresses of this node's peer, Redis and Sentinel ports. Publishing an unchanged address is a no-op.
+pub(crate) fn publish_addrs(
+    chitchat: &mut Chitchat,
+    peers: SocketAddr,
+    [redis, sentinel]: [Option<&RedisAddr>; 2],
+) {
+    if peers != chitchat.self_chitchat_id().gossip_advertise_addr
+        || chitchat.self_node_state().contains_key(KEY_ADDR)
+    {
+        chitchat.self_node_state().set(KEY_ADDR, peers);
+    }
     for (key, addr) in [(KEY_REDIS, redis), (KEY_SENTINEL, sentinel)] {
         if let Some(addr) = addr {
             chitchat.self_node_state().set(key, addr.to_gossip());
@@ -121,7 +132,8 @@ pub(crate) fn read_members(chitchat: &Chitchat) -> Vec<Seen> {
             PeerInfo { node, incarnation: id.generation_id, started_ms, addr: id.gossip_advertise_addr };
         let [redis, sentinel] =
             [KEY_REDIS, KEY_SENTINEL].map(|key| state.get(key).and_then(RedisAddr::from_gossip));
-        seen.push(Seen { info, alive: alive.contains(id), reported, redis, sentinel });
+        let addr = state.get(KEY_ADDR).and_then(|text| text.parse().ok()).unwrap_or(info.addr);
+        seen.push(Seen { info, addr, alive: alive.contains(id), reported, redis, sentinel });
     }
     seen
 }
@@ -272,7 +284,7 @@ mod tests {
             let facts = facts(Reported::Ready, me.started_ms);
             let handle = transport.spawn(config, facts).await.expect("gossip starts");
             handle
-                .with_chitchat(|chitchat| publish_client_addrs(chitchat, [Some(&redis_of(me)), None]))
+                .with_chitchat(|chitchat| publish_addrs(chitchat, me.addr, [Some(&redis_of(me)), None]))
                 .await;
             handle.gossip(peer.addr).expect("gossip runs");
             handles.push(handle);

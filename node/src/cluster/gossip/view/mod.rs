@@ -86,6 +86,8 @@ pub(crate) enum Reported {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Seen {
     pub(crate) info: PeerInfo,
+    /// The current address of the peer port.
+    pub(crate) addr: SocketAddr,
     pub(crate) alive: bool,
     pub(crate) reported: Reported,
     pub(crate) redis: Option<RedisAddr>,
@@ -124,6 +126,8 @@ pub(crate) struct MembershipView {
 
 struct Peer {
     info: PeerInfo,
+    /// The address to dial and to show. Gossip keeps using the first one, which is in `info`.
+    addr: SocketAddr,
     state: MemberState,
     alive: bool,
     /// Whether gossip has ever shown the peer as alive. That takes two heartbeats, and until then the
@@ -197,6 +201,12 @@ impl MembershipView {
     /// Returns the known incarnation of the named peer.
     pub(crate) fn incarnation(&self, node: &NodeId) -> Option<u64> {
         self.peers.get(node).map(|peer| peer.info.incarnation)
+    }
+
+    /// Returns the current address of an incarnation's peer port.
+    pub(crate) fn addr_of(&self, info: &PeerInfo) -> SocketAddr {
+        let peer = self.peers.get(&info.node).filter(|peer| peer.info.incarnation == info.incarnation);
+        peer.map_or(info.addr, |peer| peer.addr)
     }
 
     /// Returns the address of the named peer's Sentinel port.
@@ -280,7 +290,11 @@ impl MembershipView {
     /// Returns the addresses of the peers that should be connected but are not.
     pub(crate) fn unconnected(&self) -> impl Iterator<Item = SocketAddr> {
         let wanted = |peer: &&Peer| !peer.connected && peer.reported < Reported::Stopping;
-        self.peers.values().filter(wanted).map(|peer| &peer.info).chain(&self.stopped).map(|info| info.addr)
+        self.peers
+            .values()
+            .filter(wanted)
+            .map(|peer| peer.addr)
+            .chain(self.stopped.iter().map(|info| info.addr))
     }
 
     /// Returns whether gossip shows a peer as alive to which this node has had no connection for a while.
@@ -314,6 +328,7 @@ impl MembershipView {
             _ => {}
         }
         let peer = self.adopt(&seen.info, seen.reported, events);
+        peer.addr = seen.addr;
         peer.alive = seen.alive;
         peer.report(seen.reported);
         peer.seen_in_gossip |= seen.alive;
@@ -358,7 +373,7 @@ impl MembershipView {
             let for_good = peer.reported == Reported::Leaving;
             self.depart(incarnation);
             if !for_good && !is_lite(incarnation) {
-                self.await_return(&peer.info);
+                self.await_return(&PeerInfo { addr: peer.addr, ..peer.info });
             }
             events.push(ViewEvent::Left { node, incarnation, for_good });
         }
@@ -368,6 +383,7 @@ impl MembershipView {
 impl Peer {
     fn new(info: PeerInfo, reported: Reported) -> Self {
         Self {
+            addr: info.addr,
             info,
             state: MemberState::Joining,
             alive: false,
@@ -405,7 +421,7 @@ impl Peer {
     fn member(&self) -> Member {
         Member {
             node: self.info.node.clone(),
-            addr: self.info.addr,
+            addr: self.addr,
             incarnation: self.info.incarnation,
             started_ms: self.info.started_ms,
             state: self.state,

@@ -12,7 +12,8 @@ fn info(name: &str, incarnation: u64) -> PeerInfo {
 }
 
 fn seen(name: &str, incarnation: u64, alive: bool) -> Seen {
-    Seen { info: info(name, incarnation), alive, reported: Reported::Ready, redis: None, sentinel: None }
+    let info = info(name, incarnation);
+    Seen { addr: info.addr, info, alive, reported: Reported::Ready, redis: None, sentinel: None }
 }
 
 fn view() -> MembershipView {
@@ -41,6 +42,14 @@ async fn a_peer_goes_from_joining_to_healthy_to_suspect_to_down_and_back() {
     view.connected(&info("b", 2), t0 + 6 * SECOND);
     view.observe(&[seen("b", 2, true)], t0 + 6 * SECOND);
     assert_eq!(state(&view, "b"), Some(MemberState::Healthy));
+}
+
+#[tokio::test(start_paused = true)]
+async fn moved_peer_is_listed_and_dialed_at_its_new_address() {
+    let (mut view, addr) = (view(), SocketAddr::from(([10, 0, 0, 9], 7400)));
+    view.observe(&[seen("b", 2, true)], Instant::now());
+    view.observe(&[Seen { addr, ..seen("b", 2, true) }], Instant::now());
+    assert_eq!(Vec::from_iter(view.peers().map(|member| member.addr).chain(view.unconnected())), [addr; 2]);
 }
 
 #[tokio::test(start_paused = true)]
