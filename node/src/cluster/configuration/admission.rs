@@ -7,7 +7,7 @@ use rumour_transport::NodeId;
 use tokio::time::Instant;
 
 use super::ClusterConfig;
-use crate::cluster::placement::RingEpoch;
+use crate::cluster::placement::{RingEpoch, Share};
 
 const FIRST_MINUTE_MS: u64 = 60_000;
 /// The admission delay during the cluster's first minute. It lets newcomers that start together be admitted
@@ -52,8 +52,9 @@ impl ClusterConfig {
         } else {
             INITIAL_ADMISSION_DELAY.min(self.settings.trial)
         };
-        let back =
-            self.stopped.keys().filter_map(|node| self.peers.get(node)).map(|peer| peer.share.incarnation);
+        // An incarnation that was removed during a partition has run for longer than any trial.
+        let is_back = |one: &&Share| self.stopped.contains_key(&one.node) || self.history.has_listed(one);
+        let back = self.peers.values().map(|peer| &peer.share).filter(is_back).map(|one| one.incarnation);
         self.admission_due.extend(back.filter(|one| newcomers.contains(one)).map(|one| (one, now)));
         for newcomer in newcomers {
             self.admission_due.entry(newcomer).or_insert(now + wait);

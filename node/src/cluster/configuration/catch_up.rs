@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 
 use rumour_crdt::Hlc;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::suspension::{Holder, Move};
 use super::{ClusterConfig, Notice, names_of};
@@ -380,7 +381,7 @@ impl ClusterConfig {
     }
 
     /// Releases the former slots, if this node is allowed to.
-    pub(crate) fn release_slots(&mut self) -> SlotRelease {
+    pub(crate) fn release_slots(&mut self, now: Instant) -> SlotRelease {
         let placed = self.configuration().map(Configuration::placed);
         if self.progress.released == placed {
             return SlotRelease::NotNow;
@@ -423,9 +424,42 @@ impl ClusterConfig {
         if !to_show.is_empty() {
             return SlotRelease::ShowFirst(to_show);
         }
+        if self.awaits_readmission() && !self.holds_up_next_configuration(now) {
+            return SlotRelease::NotNow;
+        }
         self.progress.released = placed;
         self.unfill_given_up();
         SlotRelease::Done { keeps_copies }
+    }
+
+    /// Returns whether this node was removed while it was cut off. Its slots are about to return to it, and it answers
+    /// for them meanwhile, unless that holds up the next configuration.
+    fn awaits_readmission(&self) -> bool {
+        self.is_partial()
+            && !self.is_member()
+            && self.history.has_listed(&self.me)
+            && !self.is_going(&self.me)
+            && self.pending_drain().is_none()
+    }
+
+    /// Returns whether the members need this former owner's release, because too many others cannot give theirs. Links
+    /// return one by one, so only an overdue absence counts.
+    fn holds_up_next_configuration(&self, now: Instant) -> bool {
+        let is_overdue = |node: &Share| self.is_down_for(node, now, self.settings.rebalance_after);
+        let Some((state, since)) = self.latest_move(is_overdue).zip(self.majority_since) else {
+            return false;
+        };
+        // A member that this node reaches may be cut off from the others.
+        if now.saturating_duration_since(since) >= self.settings.rebalance_after {
+            return true;
+        }
+        let is_member = |at: usize| self.members().contains(&state.owners.former_members()[at]);
+        let will_release = |at, former: Holder| !former.is_gone && (is_member(at) || !former.is_present);
+        !state.owners.examples().all(|slot| {
+            state.are_enough(slot, |at, former| {
+                former.has_released || state.is_excused(former, slot) || will_release(at, former)
+            })
+        })
     }
 
     /// Whether the members are ready for another change.

@@ -1,11 +1,11 @@
 //! The history of configurations that a node has adopted.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::placement::Configuration;
+use crate::cluster::placement::{Configuration, Share};
 
 /// The maximum number of configurations remembered.
 const CHANGES_LIMIT: usize = 256;
@@ -35,7 +35,8 @@ pub struct ConfigurationChange {
 pub(super) struct History {
     changes: VecDeque<ConfigurationChange>,
     latest: Option<Configuration>,
-    names: BTreeSet<NodeId>,
+    /// The latest incarnation of each name that has been a member.
+    names: BTreeMap<NodeId, u64>,
     is_latest_new: bool,
 }
 
@@ -60,7 +61,12 @@ impl History {
 
     /// Returns whether a node of this name is known to have been a member of the current cluster.
     pub(super) fn knows(&self, node: &NodeId) -> bool {
-        self.names.contains(node)
+        self.names.contains_key(node)
+    }
+
+    /// Returns whether this very incarnation is known to have been a member of the current cluster.
+    pub(super) fn has_listed(&self, node: &Share) -> bool {
+        self.names.get(&node.node) == Some(&node.incarnation)
     }
 
     /// Forgets the member names when this node joins another cluster.
@@ -89,8 +95,8 @@ impl History {
                 }
                 Some(_) => {}
             }
-            if self.names.len() < NAMES_LIMIT {
-                self.names.insert(member.node.clone());
+            if self.names.len() < NAMES_LIMIT || self.knows(&member.node) {
+                self.names.insert(member.node.clone(), member.incarnation);
             }
         }
         let gone = before.iter().filter(|member| !change.members.contains(&member.node));

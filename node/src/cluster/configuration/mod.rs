@@ -149,8 +149,8 @@ pub(crate) struct ClusterConfig {
     ended: Ended,
     /// When each unreachable member or former member became unreachable.
     away: BTreeMap<u64, Instant>,
-    /// Whether a majority was connected at the latest tick.
-    had_majority: bool,
+    /// Since when a majority has been connected, as of the latest tick.
+    majority_since: Option<Instant>,
     /// The members in `away` that this node has not met, and has only just learned of, each with how long it has been silent.
     connecting: BTreeMap<u64, Duration>,
     pub(crate) maintenance: Maintenance,
@@ -230,7 +230,7 @@ impl ClusterConfig {
             all_running_at_ms: 0,
             ended: Ended::default(),
             away: BTreeMap::new(),
-            had_majority: false,
+            majority_since: None,
             connecting: BTreeMap::new(),
             maintenance: Maintenance::default(),
             admission_due: BTreeMap::new(),
@@ -326,8 +326,7 @@ impl ClusterConfig {
 
     /// Records that an incarnation announced its shutdown.
     pub(crate) fn left(&mut self, incarnation: u64, for_good: bool) {
-        // With `replicas = all`, a node that stops for a restart also leaves.
-        if !self.ended.contains(incarnation) && (!for_good || !self.is_partial()) {
+        if !self.ended.contains(incarnation) {
             self.note_stopped(incarnation);
         }
         self.end(incarnation, if for_good { End::Left } else { End::Stopped });

@@ -118,7 +118,10 @@ impl ClusterConfig {
     /// one by one, and the first would otherwise make a majority that gives up on the nodes behind the others.
     pub(super) fn note_majority(&mut self, now: Instant) {
         let has_majority = self.away.is_empty() || self.connected_majority().is_some();
-        if !std::mem::replace(&mut self.had_majority, has_majority) && has_majority {
+        if !has_majority {
+            self.majority_since = None;
+        } else if self.majority_since.is_none() {
+            self.majority_since = Some(now);
             let counted = self.settings.rebalance_after.saturating_sub(RECONNECTING_LIMIT);
             let Some(earliest) = now.checked_sub(counted) else { return };
             self.away.values_mut().for_each(|since| *since = earliest.max(*since));

@@ -28,7 +28,7 @@ pub(super) struct Holder {
     pub(super) is_dead: bool,
     is_missing: bool,
     /// Whether the node has been down for the caller's time limit, but is not known to be dead.
-    is_gone: bool,
+    pub(super) is_gone: bool,
     pub(super) is_present: bool,
     pub(super) has_caught_up: bool,
     /// Whether the node had caught up with the previous configuration.

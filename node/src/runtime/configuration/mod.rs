@@ -300,6 +300,7 @@ impl Runtime {
             self.replica.emit(Event::Configured(change));
         }
         self.report_notices();
+        self.fill();
         self.catch_up();
         self.broadcast_cluster_state();
     }

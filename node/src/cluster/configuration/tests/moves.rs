@@ -32,7 +32,7 @@ fn report_caught_up(cluster: &mut ClusterConfig, incarnation: u64, has_released:
 /// Takes n0 through the steps of a move. Step 0 changes nothing.
 fn advance(cluster: &mut ClusterConfig, step: usize) {
     match step {
-        0 => assert_eq!(cluster.release_slots(), SlotRelease::NotNow),
+        0 => assert_eq!(cluster.release_slots(Instant::now()), SlotRelease::NotNow),
         1 => {
             (1..4).for_each(|peer| report_caught_up(cluster, peer, false, 10));
             let fetched = [10, 11].map(|time| cluster.has_fetched_from(1, |_| Hlc::from_bits(time)));
@@ -40,11 +40,11 @@ fn advance(cluster: &mut ClusterConfig, step: usize) {
             assert!(cluster.catch_up(|_| Hlc::MAX));
         }
         2 => {
-            assert_eq!(cluster.release_slots(), SlotRelease::ShowFirst(members(1..4)));
+            assert_eq!(cluster.release_slots(Instant::now()), SlotRelease::ShowFirst(members(1..4)));
             let epoch = cluster.configuration().unwrap().epoch();
             (1..4).for_each(|owner| cluster.showed(owner, epoch));
-            assert_eq!(cluster.release_slots(), SlotRelease::Done { keeps_copies: false });
-            assert_eq!(cluster.release_slots(), SlotRelease::NotNow);
+            assert_eq!(cluster.release_slots(Instant::now()), SlotRelease::Done { keeps_copies: false });
+            assert_eq!(cluster.release_slots(Instant::now()), SlotRelease::NotNow);
         }
         _ => report_caught_up(cluster, 1, true, 20),
     }

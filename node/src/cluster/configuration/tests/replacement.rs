@@ -171,8 +171,8 @@ async fn majority_that_returns_link_by_link_removes_only_the_dead_member() {
     assert!(world.cluster(1).suspension().is_none());
 }
 
-#[tokio::test(start_paused = true)]
-async fn readmitted_member_does_not_serve_the_slots_that_it_has_handed_over() {
+/// Returns a cluster whose node 2 has just learned of its removal and shown its data, and the former members.
+fn after_partition() -> (World, Vec<Share>) {
     let mut world = World::replicating(3, 3).at_rest();
     world.separate(&[2], &[0, 1]);
     world.pass(REBALANCE_AFTER + SOON);
@@ -184,7 +184,26 @@ async fn readmitted_member_does_not_serve_the_slots_that_it_has_handed_over() {
     let without = removed.configuration().unwrap().clone();
     assert!(!removed.is_member() && removed.fill(|_| Hlc::MAX, now));
     without.members().iter().for_each(|owner| removed.showed(owner.incarnation, without.epoch()));
-    assert!(matches!(removed.release_slots(), SlotRelease::Done { .. }));
+    (world, all)
+}
+
+#[tokio::test(start_paused = true)]
+async fn removed_member_serves_its_slots_until_it_is_readmitted() {
+    let (mut world, all) = after_partition();
+    let removed = world.cluster(2);
+    assert!(matches!(removed.release_slots(Instant::now()), SlotRelease::NotNow));
+    assert!(removed.slot_state().serves.is_all());
+    removed.learn(&removed.configuration().unwrap().followed_by(all).unwrap(), 1);
+    assert!(removed.slot_state().serves.is_all());
+}
+
+#[tokio::test(start_paused = true)]
+async fn readmitted_member_does_not_serve_the_slots_that_it_has_handed_over() {
+    let (mut world, all) = after_partition();
+    let removed = world.cluster(2);
+    let without = removed.configuration().unwrap().clone();
+    removed.depart();
+    assert!(matches!(removed.release_slots(Instant::now()), SlotRelease::Done { .. }));
     removed.learn(&without.followed_by(all).unwrap(), 1);
     let slots = removed.slot_state();
     assert!(slots.holds.is_all() && slots.serves.is_empty(), "{slots:?}");

@@ -188,7 +188,8 @@ impl World {
 
     /// Hands the slots that a node gives up over to their owners, and forwards its foreign copies.
     fn release_slots(&mut self, node: usize) {
-        if let SlotRelease::ShowFirst(to_show) = self.cluster(node).release_slots() {
+        let now = self.now;
+        if let SlotRelease::ShowFirst(to_show) = self.cluster(node).release_slots(now) {
             for owner in to_show {
                 let Some(to) = self.running(owner.incarnation).filter(|to| self.are_linked(node, *to)) else {
                     continue;

@@ -118,8 +118,7 @@ pub(super) async fn probe_join_and_leave(stage: &mut Stage) -> Checked {
     let written = stage.write_paced(writer, 60, 100).await?;
     let (meter, began, status) = (stage.cluster.meter(), Instant::now(), stage.engine(writer)?.status());
     let trial = stage.cluster.tuning().rebalance_after;
-    // With `replicas = all`, peers cannot tell an earlier departure from a graceful stop.
-    let is_new = !stage.cluster.has_started(spare) || stage.cluster.world().ownership().replicas.is_some();
+    let is_new = !stage.cluster.has_started(spare);
     start_serving(stage, spare).await?;
     await_change(stage, trial, &written).await?;
     // In the cluster's first minute, new nodes are admitted sooner.
