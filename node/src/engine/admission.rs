@@ -12,7 +12,7 @@ use crate::cluster::configuration::{ClusterConfig, ConfigurationChange};
 use crate::cluster::placement::Configuration;
 use crate::replica::error::{CacheError, ForgetError, NotReady};
 use crate::replica::report::events::{Events, RememberedEvent};
-use crate::replica::report::status::warnings::memory_warning;
+use crate::replica::report::status::warnings::{memory_warning, refusal_warning};
 use crate::replica::report::status::{MemoryStatus, Status};
 #[cfg(feature = "redis")]
 use crate::replica::state::limits::SizeLimits;
@@ -71,6 +71,7 @@ impl Engine {
         self.inner.status.read(&self.inner, |status| {
             status.rate_limits = self.services().rate_limits.status();
             status.warnings.extend(memory_warning(&self.inner.memory_plan(), self.inner.is_lite()));
+            status.warnings.extend(self.refusal().as_ref().map(refusal_warning));
             if let Some(control) = self.control() {
                 control.fill_status(status);
             }
@@ -166,6 +167,8 @@ impl Engine {
     /// [`check_majority`](Self::check_majority). A node that routes its commands to one primary is not ready while
     /// they fail for lack of it. A handover or failover only delays them, and does not count.
     ///
+    /// A node is not ready while only its clock is wrong, or while it reaches neither a majority nor an owner of every key.
+    ///
     /// # Errors
     /// Returns the reason why the node is not ready.
     pub fn check_ready(&self) -> Result<(), NotReady> {
@@ -173,7 +176,8 @@ impl Engine {
         if self.routing().needs_majority() {
             self.check_majority()?;
         }
-        self.routing().check_primary()
+        self.routing().check_primary()?;
+        Ok(self.check_not_worse_than_peers()?)
     }
 
     /// Returns whether this node has stopped together with all members.

@@ -17,6 +17,7 @@ mod namespaces;
 mod offline;
 mod operator;
 mod read;
+mod refusals;
 mod remote;
 #[cfg(feature = "scripts")]
 mod scripts;

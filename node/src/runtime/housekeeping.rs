@@ -21,6 +21,8 @@ const RECORDS_PER_LOCK: usize = 100;
 /// mostly pauses, and a mass expiry mostly works.
 const RECORDS_PER_PAUSE: usize = 4_000;
 const PAUSE: Duration = Duration::from_millis(1);
+/// A node at the edge of its memory logs no more often than this.
+const REFUSALS_TICK: Duration = Duration::from_secs(5);
 
 impl Runtime {
     /// Sends foreign copies to their owners and drops the copies that the owners have. Also drops abandoned
@@ -36,6 +38,21 @@ impl Runtime {
             while self.replica.foreign_copies().clear_foreign() {
                 worker::yield_between_steps().await;
             }
+        }
+    }
+
+    /// Logs when this node begins and ceases to refuse ordinary commands.
+    pub(super) async fn refusals_loop(self: Arc<Self>) {
+        let mut was_refusing = false;
+        loop {
+            sleep(REFUSALS_TICK).await;
+            let refusal = self.engine().refusal();
+            match (&refusal, was_refusing) {
+                (Some(error), false) => tracing::warn!(%error, "this node refuses ordinary commands"),
+                (None, true) => tracing::info!("this node no longer refuses ordinary commands"),
+                _ => {}
+            }
+            was_refusing = refusal.is_some();
         }
     }
 

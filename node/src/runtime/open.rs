@@ -132,6 +132,7 @@ impl Runtime {
         runtime.peers.spawn(runtime.clone().configuration_loop());
         runtime.peers.spawn(runtime.clone().expiry_loop());
         runtime.peers.spawn(runtime.clone().garbage_loop());
+        runtime.peers.spawn(runtime.clone().refusals_loop());
         runtime.peers.spawn(runtime.services.routing.clone().detect_pauses());
         runtime.peers.spawn(runtime.clone().removal_loop());
         runtime.peers.spawn(runtime.clone().spent_shares_loop());

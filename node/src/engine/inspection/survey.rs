@@ -9,6 +9,8 @@ use futures_util::future::join_all;
 use rumour_transport::{NodeId, RequestError};
 
 use super::OwnerCopies;
+use crate::base::lite::is_lite;
+use crate::cluster::gossip::{Member, MemberState};
 use crate::cluster::slot::slot_of;
 use crate::engine::{Engine, SlotRange};
 use crate::protocols::inspection::{DescribeKeys, KEYS_LIMIT};
@@ -22,7 +24,7 @@ pub(super) struct Survey {
     peers: Arc<Peers>,
     ranges: Vec<SlotRange>,
     silence_limit: Duration,
-    /// The owners that have failed to answer, with the reasons. They are not asked again.
+    /// The absent members, and the owners that have failed to answer, with the reasons. They are not asked again.
     pub(super) unchecked: BTreeMap<NodeId, String>,
 }
 
@@ -39,7 +41,16 @@ impl Survey {
         if ranges.iter().any(|range| range.owners.is_empty()) {
             return Err("this node knows no owners yet: wait until it has joined, or ask another".to_owned());
         }
-        Ok(Self { peers: engine.services().peers.clone(), ranges, silence_limit, unchecked: BTreeMap::new() })
+        let peers = engine.services().peers.clone();
+        let is_absent = |member: &Member| {
+            matches!(member.state, MemberState::Suspect | MemberState::Down)
+                && member.connected_ms.is_none()
+                && !is_lite(member.incarnation)
+        };
+        // Any member may have answered writes that no owner has, even one that has been removed since.
+        let absent = peers.members().into_iter().filter(is_absent);
+        let unchecked = absent.map(|member| (member.node, UNREACHABLE.to_owned())).collect();
+        Ok(Self { peers, ranges, silence_limit, unchecked })
     }
 
     pub(super) fn agreement(&self, has_difference: bool) -> Agreement {

@@ -199,9 +199,8 @@ impl AdminDoor {
             routes(engine, leaving, history).layer(from_fn_with_state(Arc::new(access), access::guard))
         };
         let routes = routes.into_make_service_with_connect_info::<Caller>();
-        let serving =
-            axum::serve(Listener { tcp, tls, admission, refused, handshakes: JoinSet::new() }, routes)
-                .with_graceful_shutdown(stop.clone().cancelled_owned());
+        let serving = axum::serve(Listener::new(tcp, tls, admission, refused), routes)
+            .with_graceful_shutdown(stop.clone().cancelled_owned());
         let late = async {
             stop.cancelled().await;
             sleep(SHUTDOWN_TIMEOUT).await;

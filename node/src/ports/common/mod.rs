@@ -1,7 +1,7 @@
 //! Code shared by the Redis port and the admin port: TLS, secrets and client limits.
 
 mod admission;
-mod handshake_log;
+mod failure_log;
 mod secret;
 mod tls;
 
@@ -11,6 +11,8 @@ use std::sync::Arc;
 use crate::replica::report::status::{DoorStatus, Status, warnings};
 pub use admission::ClientLimits;
 pub(crate) use admission::{Admission, ConnectionPermit};
+#[cfg(feature = "redis")]
+pub(crate) use failure_log::FailureLog;
 pub(crate) use secret::SecretDigest;
 pub use tls::{DoorTls, TlsError, TlsPem};
 

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::handshake_log::{self, HandshakeLog};
+use super::failure_log::{self, FailureLog};
 use crate::base::lock_order::Mutex;
 use crate::replica::report::status::CertificateStatus;
 
@@ -76,7 +76,7 @@ pub struct DoorTls(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     loaded: ArcSwap<Loaded>,
-    log: Mutex<HandshakeLog>,
+    log: Mutex<FailureLog>,
 }
 
 #[derive(Debug)]
@@ -136,7 +136,7 @@ impl DoorTls {
         let accepted = timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or_else(|late| Err(late.into()));
         // Health checks connect and send nothing.
         if has_sent && let Err(error) = &accepted {
-            let cause = handshake_log::cause(error);
+            let cause = failure_log::handshake_cause(error);
             let due = self.0.log.lock().record(&cause, Instant::now());
             if let Some(unlogged) = due {
                 tracing::warn!(port, %client, unlogged, "a TLS handshake failed: {cause}");

@@ -147,6 +147,6 @@ impl ReadService {
 }
 
 /// Returns whether a large message to or from a peer has made progress `within` this time.
-pub(super) fn is_transferring(peer: &Peer, within: Duration) -> bool {
+pub(crate) fn is_transferring(peer: &Peer, within: Duration) -> bool {
     peer.is_open() && peer.bulk_moved_at().is_some_and(|at| at.elapsed() < within)
 }

@@ -13,7 +13,7 @@ pub enum Agreement {
     Agree,
     /// At least two owners have different data.
     Differ,
-    /// No difference was found, but an owner could not be compared.
+    /// No difference was found, but an owner could not be compared, or a member is absent.
     #[default]
     Unknown,
 }
@@ -28,7 +28,7 @@ pub struct Inspection {
     pub agreement: Agreement,
     /// The copies of the owners that have answered.
     pub copies: BTreeMap<NodeId, KeyCopy>,
-    /// The other owners, each with the reason why it was not compared.
+    /// The other owners and the absent members, each with the reason why it was not compared.
     pub unchecked: BTreeMap<NodeId, String>,
 }
 
@@ -93,6 +93,6 @@ pub struct Verification {
     pub differences: Vec<KeyName>,
     /// Whether the comparison ended early, because the list of differences was full.
     pub is_truncated: bool,
-    /// The owners that were not compared, each with the reason.
+    /// The owners that were not compared and the absent members, each with the reason.
     pub unchecked: BTreeMap<NodeId, String>,
 }

@@ -143,7 +143,30 @@ impl Trial<'_> {
             "partition" => cluster.isolate(FAULTY),
             _ => cluster.slow_down(FAULTY, SCANNER, Some(LinkFaults::latency(700))),
         }
-        self.check_complete(SCANNER, FAULTY).await?;
+        let mut client = Client::connect(cluster, SCANNER, "local").await?;
+        if fault == "pause" || fault == "partition" {
+            let listed = client.run("KEYS page-*").await;
+            ensure!(
+                cluster,
+                listed.is_err(),
+                "a scan fails rather than omit a silent node's keys",
+                "{fault}"
+            );
+            // The connection times out, and the node's keys then count as evicted.
+            sleep(12 * SECOND).await;
+            self.check_complete(SCANNER, FAULTY).await?;
+        } else {
+            let is_held = |key: &&String| (0..NODES).any(|holder| cluster.stores(holder, key.as_bytes()));
+            let held = self.keys.iter().filter(is_held).count();
+            let listed = client.run("KEYS page-*").await.and_then(Reply::items).map(|keys| keys.len());
+            let is_honest = !listed.as_ref().is_ok_and(|listed| *listed < held);
+            ensure!(
+                cluster,
+                is_honest,
+                "a scan fails rather than omit a slow node's keys",
+                "{listed:?} of {held}"
+            );
+        }
 
         reconnect(cluster, FAULTY);
         cluster.slow_down(FAULTY, SCANNER, None);

@@ -149,10 +149,11 @@ impl Executor {
             // A hostile web page may have pointed a browser at this port. Nothing that it sends may be
             // executed.
             RedisStats::add(&self.session.server.stats.protocol_errors, 1);
-            tracing::warn!(
-                client = self.session.client.id,
-                "closing a Redis connection that sent an HTTP request"
-            );
+            let unlogged = self.session.server.failures.lock().record("HTTP", tokio::time::Instant::now());
+            if let Some(unlogged) = unlogged {
+                let client = self.session.client.id;
+                tracing::warn!(client, unlogged, "closing a Redis connection that sent an HTTP request");
+            }
             self.session.closing = true;
             return Ok(());
         }

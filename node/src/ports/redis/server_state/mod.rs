@@ -39,7 +39,7 @@ pub use stats::RedisStats;
 use crate::base::execution_lock::ExecutionLock;
 use crate::base::lock_order::{Mutex, MutexGuard, rank};
 use crate::engine::Engine;
-use crate::ports::common::{Admission, ClientLimits};
+use crate::ports::common::{Admission, ClientLimits, FailureLog};
 use crate::ports::redis::acl::{DenialLog, Users};
 use crate::ports::redis::config::{LogFilter, ScriptLimits};
 use crate::ports::redis::protocol::{BufferBudget, Parser};
@@ -73,6 +73,7 @@ pub(crate) struct ServerState {
     /// Whether only local clients are served while no credentials are needed.
     pub(crate) is_protected: bool,
     pub(crate) denials: Mutex<DenialLog>,
+    pub(crate) failures: Mutex<FailureLog>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) log_filter: Option<Arc<dyn LogFilter>>,
     pub(crate) monitors: Monitors,
@@ -129,6 +130,7 @@ impl ServerState {
             users: Users::with_password(None),
             is_protected: true,
             denials: Mutex::default(),
+            failures: Mutex::default(),
             admission: Admission::new(ClientLimits::new(0)),
             log_filter: None,
             monitors: Monitors::default(),

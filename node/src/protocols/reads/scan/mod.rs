@@ -34,7 +34,7 @@ const KEYS_PER_COST: usize = 4;
 const CALL_TIME_LIMIT: Duration = Duration::from_secs(2);
 /// How long a page waits for a peer that can only add writes in flight, in addition to three round trips.
 const QUICK_TIMEOUT: Duration = LAG_LIMIT.saturating_mul(2);
-/// Scans skip a late peer until it answers in time, or for twice this long at most.
+/// Scans that can do without a late peer skip it until it answers in time, or for twice this long at most.
 const LATE_TIMEOUT: Duration = STALL_TIMEOUT.saturating_mul(3);
 
 /// The nodes whose keys a scan lists.
@@ -120,23 +120,33 @@ impl ReadService {
         let mut page = Page::new(selection.cursors.start, own);
         // With room to spare, most peers reach the end of this node's listing, and no key is listed twice.
         selection.count *= 2;
-        self.add_listings(&mut page, &selection, &responsive).await;
-        if !page.is_covered() {
-            self.add_listings(&mut page, &selection, &silent).await;
+        let mut has_all = self.add_listings(&mut page, &selection, &responsive).await;
+        if self.may_lack_keys(&page) {
+            has_all &= self.add_listings(&mut page, &selection, &silent).await;
         }
-        if page.is_covered() { Ok(page) } else { Err(CacheError::Unanswered) }
+        let is_complete = page.is_covered() && (has_all || !self.may_lack_keys(&page));
+        if is_complete { Ok(page) } else { Err(CacheError::Unanswered) }
     }
 
-    /// Asks all `peers` at once, and adds the listings that arrive in time.
-    async fn add_listings(self: &Arc<Self>, page: &mut Page, selection: &KeySelection, peers: &[Peer]) {
+    /// Returns whether another peer may have keys that a page lacks, apart from writes in flight.
+    fn may_lack_keys(&self, page: &Page) -> bool {
+        self.replica.store.has_evicted_keys() || !page.is_covered()
+    }
+
+    /// Asks all `peers` at once, and adds the listings that arrive in time. Returns whether none was late.
+    async fn add_listings(
+        self: &Arc<Self>,
+        page: &mut Page,
+        selection: &KeySelection,
+        peers: &[Peer],
+    ) -> bool {
         let selection = KeySelection { cursors: page.cursors.clone(), ..selection.clone() };
         let ask = |peer: &Peer| Arc::clone(self).list_at(peer.clone(), selection.clone()).boxed();
         let mut pending = Vec::from_iter(peers.iter().map(|peer| (peer, ask(peer))));
         let began = Instant::now();
         let expected = began + 3 * longest_rtt(peers);
         while !pending.is_empty() {
-            let may_lack_keys = self.replica.store.has_evicted_keys() || !page.is_covered();
-            let deadline = expected + if may_lack_keys { REPLY_TIMEOUT } else { QUICK_TIMEOUT };
+            let deadline = expected + if self.may_lack_keys(page) { REPLY_TIMEOUT } else { QUICK_TIMEOUT };
             let next = select_all(pending.iter_mut().map(|(_, request)| request));
             let Ok((listing, index, _)) = timeout_at(deadline, next).await else { break };
             drop(pending.swap_remove(index));
@@ -145,16 +155,18 @@ impl ReadService {
             }
         }
 
+        let has_all = pending.is_empty();
         for (peer, request) in pending {
             let node = peer.node().clone();
             let recovered =
                 Arc::clone(self).await_timely_listing(peer.clone(), selection.clone(), began.elapsed());
             self.scans.late.spawn(&self.peers, actor_of(peer), async move {
-                tracing::warn!(peer = %node, "scans omit the keys that only this peer holds until it answers");
+                tracing::warn!(peer = %node, "a peer is late: scans fail while it may be the only holder of some keys");
                 request.await;
                 let _ = timeout(LATE_TIMEOUT, recovered).await;
             });
         }
+        has_all
     }
 
     /// Repeats a request until the peer answers it within `patience`. A peer that is always a little late would

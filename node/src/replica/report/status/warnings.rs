@@ -9,7 +9,10 @@ use crate::base::certificate::NOTICE_MS;
 use crate::base::memory_plan::MemoryPlan;
 use crate::cluster::configuration::ClusterConfig;
 use crate::cluster::lock_group::{LockStatus, STATE_BYTES_LIMIT};
+use crate::replica::error::CacheError;
 
+/// The cause in a [`refusal_warning`], by which the overview recognises it.
+pub(crate) const REFUSAL: &str = "ordinary commands are refused";
 /// A source counts as behind once a write has waited this long for it.
 const SOURCE_WAIT_MS: u64 = 60_000;
 /// The lock group counts as unavailable after this time, which is longer than an election.
@@ -51,6 +54,11 @@ pub(crate) fn broken_link() -> Warning {
         "Let all nodes reach each other's peer port, also those of weight 0. `rumour members` on an affected node \
          shows the others as suspect.",
     )
+}
+
+/// Returns the warning of a node at which ordinary commands fail with `error`.
+pub(crate) fn refusal_warning(error: &CacheError) -> Warning {
+    Warning::new(REFUSAL, format!("The clients get this error: {error}."))
 }
 
 /// Returns the warning for a node whose settings may get it killed.
@@ -182,19 +190,21 @@ pub(crate) fn membership_warnings(cluster: &ClusterConfig) -> impl Iterator<Item
     timed_out.into_iter().chain(not_full).chain(raised)
 }
 
-fn lock_warnings(locks: &LockStatus) -> Vec<Warning> {
-    let mut warnings = Vec::new();
-    if locks.leaderless_ms > LEADERLESS_MS {
-        let action = if locks.unreachable.is_empty() {
-            "Check the network between the voters that `rumour locks` lists.".to_owned()
-        } else {
-            bring_back(&locks.unreachable)
-        };
-        warnings.push(Warning::new(
-            "locks and strong keys are unavailable, because their group has no leader",
-            action,
-        ));
+/// Returns a warning if the lock group does not serve this node.
+pub(crate) fn lock_outage(locks: &LockStatus) -> Option<Warning> {
+    if locks.leaderless_ms <= LEADERLESS_MS {
+        return None;
     }
+    let action = if locks.unreachable.is_empty() {
+        "Check the network between the voters that `rumour locks` lists.".to_owned()
+    } else {
+        bring_back(&locks.unreachable)
+    };
+    Some(Warning::new("locks and strong keys are unavailable, because their group has no leader", action))
+}
+
+fn lock_warnings(locks: &LockStatus) -> Vec<Warning> {
+    let mut warnings = Vec::from_iter(lock_outage(locks));
     let wait = "Wait until earlier leases have ended: `rumour locks` shows the time.";
     if locks.quarantine_ms > 0 {
         warnings.push(Warning::new("locks and elections of the Rust API are not granted yet", wait));

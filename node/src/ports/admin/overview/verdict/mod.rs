@@ -15,7 +15,7 @@ use crate::cluster::configuration::ConfigurationChange;
 use crate::cluster::gossip::MemberState;
 use crate::engine::MemberPlace;
 use crate::replica::error::NotReady;
-use crate::replica::report::status::warnings::broken_link;
+use crate::replica::report::status::warnings::{REFUSAL, broken_link, lock_outage};
 use crate::replica::report::status::{Coverage, Margins, RoutingStatus, Status, Warning};
 
 /// Thresholds for lag and failure rate. They match those of the alert rules.
@@ -68,6 +68,7 @@ pub struct Verdict {
 pub(super) enum MemberProblem {
     Away,
     Clock,
+    Refusing,
     BrokenLink,
     Lag,
     Maintenance,
@@ -92,10 +93,11 @@ pub(super) fn members(
         let is_away = matches!(state, MemberState::Down | MemberState::Suspect);
         let figures = history.of(node).filter(|_| !is_away);
         let has_broken_link = !is_away && warnings_of(node, status, history).contains(&broken_link());
+        let refuses = !is_away && warnings_of(node, status, history).iter().any(|it| it.cause == REFUSAL);
         // Nodes of weight 0 come and go, and have no data to lag with.
         let is_worker = listed.is_some_and(|member| member.weight == Some(0) && !member.clock_fault);
         let (ailment, problem) = match state {
-            _ if is_worker && !has_broken_link => (MemberProblem::None, ""),
+            _ if is_worker && !has_broken_link && !refuses => (MemberProblem::None, ""),
             _ if is_away && place.is_kept => (MemberProblem::Maintenance, "away for maintenance"),
             _ if listed.is_none() => (MemberProblem::Away, "stopped, or not seen yet"),
             _ if is_away && place.slots == 0 => {
@@ -105,6 +107,7 @@ pub(super) fn members(
             _ if listed.is_some_and(|member| member.clock_fault) => {
                 (MemberProblem::Clock, "refusing writes: its clock is wrong")
             }
+            _ if refuses => (MemberProblem::Refusing, "refusing ordinary commands"),
             _ if has_broken_link => (MemberProblem::BrokenLink, "not connected to some running nodes"),
             _ if figures.as_ref().is_some_and(|figures| figures.lag_s > LAG_S) => {
                 (MemberProblem::Lag, "replication is lagging")
@@ -195,7 +198,9 @@ pub(super) fn judge(
         verdict(Health::Unavailable, cause, &bring_back)
     } else if let Some(Warning { cause, action }) = outage {
         verdict(Health::Unavailable, format!("At {me}, {cause}"), &action)
-    } else if let Some(why) = not_ready {
+    } else if let Some(why) =
+        not_ready.filter(|_| status.clock.fault.is_none() || status.state != MemberState::Healthy)
+    {
         let Warning { cause, action } = explain_not_ready(status, &why);
         verdict(Health::Unavailable, format!("{me} is not ready: {cause}"), &action)
     } else if let Some(Warning { cause, action }) = membership {
@@ -213,6 +218,11 @@ pub(super) fn judge(
     } else if let Some(wrong) = some(MemberProblem::Clock) {
         let cause = format!("{} refusing writes because of a wrong clock", are(&wrong));
         degraded(cause, "Correct the clock there with NTP. Do not restart the node.")
+    } else if let Some(refusing) = some(MemberProblem::Refusing) {
+        let action = "The warnings show the error that the clients get there, and what to do about it.";
+        degraded(format!("{} refusing ordinary commands", are(&refusing)), action)
+    } else if let Some(Warning { cause, action }) = status.locks.as_ref().and_then(lock_outage) {
+        degraded(format!("At {me}, {cause}"), &action)
     } else if let Some(Warning { cause, action }) = status.routing.as_ref().and_then(RoutingStatus::slowness)
     {
         degraded(cause, &action)

@@ -1,4 +1,4 @@
-//! Rate-limited logging of the causes of failed TLS handshakes. Clients cannot raise the rate.
+//! Rate-limited logging of the reasons why clients fail to connect. Clients cannot raise the rate.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -13,16 +13,16 @@ const LINES_PER_WINDOW: usize = 10;
 /// A limiter that logs each cause at most once a minute, so that one client in a retry loop does not hide the
 /// others.
 #[derive(Debug, Default)]
-pub(super) struct HandshakeLog {
+pub(crate) struct FailureLog {
     window_ends: Option<Instant>,
     logged: Vec<String>,
     unlogged: u64,
 }
 
-impl HandshakeLog {
+impl FailureLog {
     /// Counts a failure. If it should be logged, returns the number of failures suppressed since the last log
     /// line.
-    pub(super) fn record(&mut self, cause: &str, now: Instant) -> Option<u64> {
+    pub(crate) fn record(&mut self, cause: &str, now: Instant) -> Option<u64> {
         if self.window_ends.is_none_or(|end| now >= end) {
             self.window_ends = Some(now + WINDOW);
             self.logged.clear();
@@ -37,7 +37,7 @@ impl HandshakeLog {
 }
 
 /// Returns the cause of a failed handshake and how to fix it.
-pub(super) fn cause(error: &io::Error) -> String {
+pub(super) fn handshake_cause(error: &io::Error) -> String {
     let Some(error) = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) else {
         return match error.kind() {
             ErrorKind::TimedOut => "the client did not finish the handshake in time".to_owned(),
@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn logs_ten_causes_per_minute_and_counts_the_rest() {
-        let (mut log, now) = (HandshakeLog::default(), Instant::now());
+        let (mut log, now) = (FailureLog::default(), Instant::now());
         assert_eq!((0..100).filter_map(|cause| log.record(&cause.to_string(), now)).count(), 10);
         assert_eq!(log.record("0", now + WINDOW), Some(90));
         assert_eq!(log.record("0", now + WINDOW), None);
