@@ -5,6 +5,7 @@ mod any_node;
 mod busy_keys;
 mod churn;
 mod clock_jump;
+mod clock_step;
 mod costs;
 mod deletes;
 mod dependants;
@@ -15,6 +16,7 @@ mod divergent_views;
 mod eviction;
 pub(crate) mod evidence;
 mod figures;
+mod flapping;
 mod formation;
 mod former_owners;
 mod forwarding;
@@ -34,6 +36,7 @@ mod late;
 mod leases;
 mod leave;
 mod loading;
+mod lock_links;
 mod locks;
 mod lone_writer;
 mod maintenance;
@@ -210,6 +213,7 @@ pub fn all() -> &'static [Scenario] {
         large_keys::SCENARIO,
         busy_keys::SCENARIO,
         slow_links::SCENARIO,
+        flapping::SCENARIO,
         key_memory::SCENARIO,
         costs::SCENARIO,
         forwarding::SCENARIO,
@@ -266,6 +270,7 @@ pub fn all() -> &'static [Scenario] {
         routing::one_redis::DELAYS,
         routing::one_redis::OVERLAPS,
         clock_jump::SCENARIO,
+        clock_step::SCENARIO,
         network::SCENARIO,
         locks::FAULTS,
         locks::RESTARTS,
@@ -273,6 +278,7 @@ pub fn all() -> &'static [Scenario] {
         locks::LOST_SESSION,
         deposed_leader::SCENARIO,
         locks::IDLE,
+        lock_links::SCENARIO,
         leases::RESTARTS,
         swarm::PROBES,
         swarm::SCENARIO,

@@ -108,7 +108,6 @@ fn release_only_one_redis_on_five_nodes() {
     }
 }
 
-/// The catalogue of rare failures lists this fault. If the run passes, the fault is fixed or needs another seed.
 #[test]
 #[ignore = "takes long"]
 fn release_only_string_that_is_edited_during_a_fill_crosses_once() {

@@ -1,6 +1,7 @@
 //! Swarm testing: each seed draws its own cluster, [features](crate::features), clients and faults, to find combinations that no
 //! directed scenario covers. It then runs some [`probes`], which check on a second, healthy cluster that
-//! single operations and faults take no more time and work than they should. Some seeds end with [`slow_links`].
+//! single operations and faults take no more time and work than they should. Most seeds end with one of
+//! [`slow_links`], [`lock_links`], [`clock_step`] and [`flapping`].
 
 mod clients;
 mod faults;
@@ -10,7 +11,7 @@ mod probes;
 mod setup;
 mod traffic;
 
-use super::{EXERCISED, FEATURES, MET, eviction, slow_links};
+use super::{EXERCISED, FEATURES, MET, clock_step, eviction, flapping, lock_links, slow_links};
 use crate::cluster::SEEDS;
 use crate::harness::prelude::*;
 use crate::workload::{LockClients, LockTally, Pressure, hot_keys};
@@ -41,14 +42,18 @@ pub(super) const PROBES: Scenario = Scenario {
     ..SCENARIO
 };
 
-/// One in this many seeds ends with [`slow_links`]. It shares no factor with the number of situations there.
-const SLOW_LINKS_PERIOD: u64 = 5;
+/// The seeds take turns with the endings. This shares no factor with the number of situations of [`slow_links`].
+const ENDINGS: u64 = 5;
 
 async fn script(world: World, nodes: usize) -> Figures {
     let figures = storm(world.clone(), nodes).await;
     probes::run(&world, Selection::Drawn).await;
-    if world.seed().is_multiple_of(SLOW_LINKS_PERIOD) {
-        slow_links::script(world, nodes).await;
+    match world.seed() % ENDINGS {
+        0 => _ = Box::pin(slow_links::script(world, nodes)).await,
+        1 => _ = Box::pin(lock_links::script(world, nodes)).await,
+        2 => _ = Box::pin(clock_step::script(world, nodes)).await,
+        3 => _ = Box::pin(flapping::script(world, nodes)).await,
+        _ => {}
     }
     figures
 }
