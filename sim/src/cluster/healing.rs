@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rumour::Consistency;
 use rumour::error::NotReady;
 use rumour::placement::{Configuration, SLOTS};
+use rumour::{CacheError, Consistency};
 use tokio::time::Instant;
 
 use super::{Cluster, node_name};
@@ -156,7 +156,9 @@ impl Cluster {
         // This node could not be ready then, even if it stopped waiting for the missing members.
         let lacks_majority = needs_majority && engine.check_majority().is_err();
         let has_joined = |ready: &Result<(), NotReady>| {
-            ready.is_ok() || lacks_majority && matches!(ready, Err(NotReady::NoMajority))
+            // A node that reaches no owner of some keys has joined, but is not ready.
+            matches!(ready, Ok(()) | Err(NotReady::NotServing(CacheError::Unanswered)))
+                || lacks_majority && matches!(ready, Err(NotReady::NoMajority))
         };
         // A new name waits for the missing members as long as another node on its side has joined, and also
         // if nobody on its side owns a slot.
