@@ -323,10 +323,7 @@ impl Exchange {
         self.handed.extend(&handed);
         self.report.handed += handed.len() as u64;
         if !handed.is_empty() && !self.settles {
-            // Entries that replication has already delivered matter only while this node is catching up.
-            let catches_up = !replica.cluster.lock().has_caught_up();
-            let brought = handed.iter().filter(|_| catches_up);
-            let brought = brought.map(|at| replica.handed.handed(self.actor, *at, clock)).min();
+            let brought = handed.iter().map(|at| replica.handed.handed(self.actor, *at, clock)).min();
             self.theirs.hand_over(brought.unwrap_or_default());
             replica.expect_arrival(handed);
         }

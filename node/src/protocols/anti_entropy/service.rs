@@ -336,6 +336,7 @@ impl SyncService {
         if !report.left_out && report.handed == 0 {
             self.peers.trace_progress(format_args!("has repaired {}", link.node()));
             self.replica.progress().handle_repaired(actor_of(link), began);
+            self.replica.handed.forget(actor_of(link));
         }
     }
 }

@@ -80,6 +80,15 @@ impl HandedKeys {
         }
     }
 
+    /// Forgets the keys of a peer with which a session has found no large difference.
+    pub(crate) fn forget(&self, peer: ActorId) {
+        if self.has_any() {
+            let mut keys = self.keys.lock();
+            keys.retain(|(from, _), _| *from != peer);
+            self.any.store(!keys.is_empty(), Relaxed);
+        }
+    }
+
     /// Records that a writer's log will deliver a whole key.
     pub(crate) fn note_requested(&self, at: Position, key: &[u8]) {
         let mut requested = self.requested.lock();
