@@ -70,7 +70,7 @@ async fn check_small(stage: &mut Stage, writer: usize, commands: &[&str]) -> Che
     let (mut client, mut least) = (Client::connect(cluster, writer, "local").await?, u64::MAX);
     let bytes_max = 2 * texts.iter().flat_map(|command| encode_command(command)).count() as u64 - 1;
     // The cheapest attempt has the least background traffic.
-    for _ in 0..3 {
+    for attempt in 1..=6 {
         let before = sent();
         client.pipeline(&texts).await?;
         sleep(stage.trips(2)).await;
@@ -79,6 +79,8 @@ async fn check_small(stage: &mut Stage, writer: usize, commands: &[&str]) -> Che
         least = least.min(grown.max().unwrap_or(0));
         if least > bytes_max {
             sleep(ATTEMPT_PAUSE).await;
+        } else if attempt >= 3 {
+            break;
         }
     }
     require_in(RULE, format_args!("{commands:?}"), least, 0..=bytes_max)
