@@ -7,8 +7,11 @@ use crate::replica::state::limits::Shortage;
 impl Engine {
     /// Returns the error that a plain write gets from a serving node.
     fn write_refusal(&self) -> Option<CacheError> {
+        if !self.is_serving() {
+            return None;
+        }
         let refusal = self.inner.clock.check().and_then(|()| self.check_memory()).err();
-        refusal.or_else(|| self.queue_refusal()).filter(|_| self.is_serving())
+        refusal.or_else(|| self.queue_refusal())
     }
 
     fn queue_refusal(&self) -> Option<CacheError> {

@@ -207,7 +207,7 @@ impl Settings {
         }
     }
 
-    /// Returns the options for the requests for credentials, and the client for the server.
+    /// Returns the options of the client that fetches credentials, and the client that talks to the S3 server.
     fn clients(&self) -> Result<(ClientOptions, CountingClient), String> {
         if self.has("AWS_PROXY_URL") {
             return Err("AWS_PROXY_URL is not supported: set HTTPS_PROXY instead".into());

@@ -1,6 +1,7 @@
 //! The HTTP client for an S3 server, which counts the bytes that it moves.
 //!
-//! The client of `object_store` can limit only the total time of an upload, which must succeed however slow the link is.
+//! An upload must succeed however slow the link is. The client of `object_store` can limit only its total time, whereas
+//! the count lets the caller end just a transfer that has stalled.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -34,7 +35,7 @@ impl CountingClient {
             .https_only(!allows_http)
             .connect_timeout(CONNECT_TIMEOUT)
             .http1_only()
-            // Another crate may turn these on, and an object must arrive as it is stored.
+            // Another crate may enable reqwest's decompression, but an object must arrive as it is stored.
             .no_gzip()
             .no_brotli()
             .no_zstd()

@@ -64,7 +64,7 @@ impl History {
         self.names.contains_key(node)
     }
 
-    /// Returns whether this very incarnation is known to have been a member of the current cluster.
+    /// Returns whether this incarnation, and not merely its name, has been a member of the current cluster.
     pub(super) fn has_listed(&self, node: &Share) -> bool {
         self.names.get(&node.node) == Some(&node.incarnation)
     }
